@@ -21,8 +21,11 @@ func (s State) addWinsContext(id RequestID) Past {
 		return s.OverwriteContext(id)
 	}
 	values := slices.DeleteFunc(slices.Clone(s.Versions), func(v Version) bool { return v.Tombstone })
-	numCovered := max(len(State{Versions: values}.RequestedBy(id).Versions), len(values)-maxNewerSiblingsKept)
-	return State{Versions: values[:numCovered]}.Context()
+	// A version vector cannot skip a dot, so the context omits all values after the first such one too.
+	if i := slices.IndexFunc(values, func(v Version) bool { return v.RequestID.Millis() > id.Millis() }); i >= 0 {
+		values = values[:max(i, len(values)-maxNewerSiblingsKept)]
+	}
+	return State{Versions: values}.Context()
 }
 
 // forAddWinsTombstones derives a second writer ID from a, to be used for tombstones under the

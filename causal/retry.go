@@ -26,11 +26,6 @@ func (a Attempt) MarkLimit() int {
 	return MaxMarks / 4
 }
 
-// HasTimedOut reports whether w is a first attempt whose retry may have completed by the given wall time.
-func (w *Write) HasTimedOut(nowMillis int64) bool {
-	return w.TimeoutMillis != 0 && nowMillis > w.TimeoutMillis
-}
-
 // ErrLookupNeeded means that a write may not create a version until its coordinator has asked the
 // replicas about its request ID.
 var ErrLookupNeeded = errors.New("causal: another attempt of the write may have taken effect")
@@ -118,25 +113,26 @@ func (s State) AppendForgotten(dst []RequestID, earlier State) []RequestID {
 	return dst
 }
 
-// RequestedBy returns s without the versions that were requested after id. A version vector cannot skip a
-// dot, so it omits all later versions too.
-func (s State) RequestedBy(id RequestID) State {
-	if i := slices.IndexFunc(s.Versions, func(v Version) bool { return v.RequestID.Millis() > id.Millis() }); i >= 0 {
-		s.Versions = s.Versions[:i]
-	}
-	return s
-}
-
 // WithOverwritten returns the state that acknowledges a write which was applied and has left no trace in s. Under
 // LastWriteWins, it may have lost a merge on one replica only. The quorum must then learn its ID, or a lookup
 // could miss it and let another attempt overwrite later writes.
 func (p Policy) WithOverwritten(s State, ids ...RequestID) State {
-	if p != LastWriteWins || len(s.Versions) != 1 || len(s.Versions[0].Past.requestIDs) >= maxLWWRequestIDs+MaxMarks {
-		return s
-	}
-	if v := s.Versions[0]; slices.ContainsFunc(ids, func(id RequestID) bool { return !v.Past.HasRequestID(id) }) {
-		v.Past = v.Past.Join(NewPast(nil, ids))
-		s.Versions = []Version{v}
+	if p == LastWriteWins && len(s.Versions) == 1 {
+		s, _ = s.withReplacedByLast(ids...)
 	}
 	return s
+}
+
+// withReplacedByLast adds request IDs to the history of the last version of s. ok is false if that history is full.
+func (s State) withReplacedByLast(ids ...RequestID) (_ State, ok bool) {
+	last := len(s.Versions) - 1
+	history := s.Versions[last].Past
+	if len(history.requestIDs) >= maxLWWRequestIDs+MaxMarks {
+		return s, false
+	}
+	if slices.ContainsFunc(ids, func(id RequestID) bool { return !history.HasRequestID(id) }) {
+		s.Versions = slices.Clone(s.Versions)
+		s.Versions[last].Past = history.Join(NewPast(nil, ids))
+	}
+	return s, true
 }

@@ -48,15 +48,19 @@ func Touch(s State, only []Dot, h HLC, ttl time.Duration) (State, *Version) {
 	var last *Version
 	for i := range versions {
 		v := &versions[i]
-		if v.Tombstone || v.Expired(h) || len(only) > 0 && !slices.Contains(only, v.Dot) {
-			continue
+		if v.IsTouchedBy(only, h) {
+			v.Touched, v.ExpiresAt, last = max(h, v.earlyTouchStamp()+1), expirationTime(h, ttl), v
 		}
-		v.Touched, v.ExpiresAt, last = max(h, v.earlyTouchStamp()+1), expirationTime(h, ttl), v
 	}
 	if last != nil {
 		s.Versions = versions
 	}
 	return s, last
+}
+
+// IsTouchedBy reports whether [Touch] changes v, given the same dots and time.
+func (v *Version) IsTouchedBy(only []Dot, h HLC) bool {
+	return !v.Tombstone && !v.Expired(h) && (len(only) == 0 || slices.Contains(only, v.Dot))
 }
 
 // earlyTouchStamp returns the lowest value of Touched that the encoding allows for v, which is the

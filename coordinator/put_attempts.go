@@ -57,7 +57,7 @@ type putAttempts struct {
 	unknownOutcomeErr *QuorumError // error of the first attempt that may have taken effect
 }
 
-// attempt starts the next attempt, after a lookup of the request ID if the local replica asks for one.
+// attempt starts the next attempt, after the lookups of the request ID that the local replica asks for.
 func (p *putAttempts) attempt() {
 	c, ctx, req := p.c, p.ctx, p.req // a lookup changes only this attempt's copy of the request
 	p.req.cachedPlacement, p.req.begun = nil, nil
@@ -70,14 +70,17 @@ func (p *putAttempts) attempt() {
 		return
 	}
 	err := c.createAndReplicate(ctx, req, p.reuseAbove, p.onOutcome)
-	for validity := MinLookupValidity; errors.Is(err, causal.ErrLookupNeeded); {
-		if validity, err = c.addLookup(ctx, &req, validity); err != nil {
-			break
+	for err != nil {
+		if unproven, ok := errors.AsType[*causal.UnprovenError](err); ok {
+			err = c.proveTimestamp(ctx, &req, unproven.Timestamp, p.reuseAbove != 0)
+		} else if errors.Is(err, causal.ErrLookupNeeded) {
+			err = c.addLookup(ctx, &req)
+		}
+		if err != nil {
+			p.onOutcome(PutResult{}, err)
+			return
 		}
 		err = c.createAndReplicate(ctx, req, p.reuseAbove, p.onOutcome)
-	}
-	if err != nil {
-		p.onOutcome(PutResult{}, err)
 	}
 }
 

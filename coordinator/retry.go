@@ -13,12 +13,8 @@ import (
 // Before a write that may be a retry creates a version, its coordinator makes a lookup: a quorum read in which
 // each replica says whether it has received the request ID, and marks it. See docs/internals/retries.md.
 
-const (
-	// maxQuorumLookupTime limits how long a sloppy or weak write waits for a lookup at a strict quorum.
-	maxQuorumLookupTime = time.Second
-	// MinLookupValidity is how long after its start a lookup lets a last-write-wins write take a timestamp.
-	MinLookupValidity = 100 * time.Millisecond
-)
+// maxQuorumLookupTime limits how long a sloppy or weak write waits for one round of a lookup.
+const maxQuorumLookupTime = time.Second
 
 const refusedRetryAdvice = "; read the item, and if the write is still needed, send it with a new request ID"
 
@@ -30,9 +26,6 @@ var (
 	// ErrTooManyRetries means that too many replicas cannot mark another request ID.
 	ErrTooManyRetries = errors.New("the item has had too many retried writes since its last " +
 		"tombstone garbage collection" + refusedRetryAdvice)
-	// ErrAttemptTimedOut means that a first attempt is late, and that no strict quorum can rule out its retry.
-	ErrAttemptTimedOut = errors.New("the write was delayed, and too few owners can confirm that no retry has " +
-		"overtaken it; if it was not retried, send it with a new request ID")
 )
 
 // MissingMarksError is returned by Replicas.Write if WriteRequest.WantsMissingMarks is set. The replica has
@@ -47,35 +40,41 @@ type LookupRequest struct {
 	ID      causal.RequestID
 	Attempt causal.Attempt
 	Policy  causal.Policy
+	// SkipMark keeps the replica from marking the ID.
+	SkipMark bool
+	// IsTouch is set if the write is a touch, whose ID a replica keeps only in its request log.
+	IsTouch bool
 }
 
-// addLookup makes a lookup and stores its answer in req. Under last-write-wins, the answer expires after
-// validity. The result is the validity for the next lookup.
-func (c *Coordinator) addLookup(ctx context.Context, req *PutRequest, validity time.Duration) (time.Duration, error) {
-	got, began, err := c.lookUp(ctx, req)
-	if err != nil {
-		return 0, err
+// addLookup makes a lookup and stores its answer in req.
+func (c *Coordinator) addLookup(ctx context.Context, req *PutRequest) error {
+	got, err := c.lookUp(ctx, req)
+	if err == nil {
+		req.addAnswer(got.lookup, got.State)
 	}
-	if req.baseState != nil {
-		got.State = causal.MergeKeepingTouches(req.Policy, *req.baseState, got.State)
+	return err
+}
+
+// addAnswer stores what replicas have said about the request ID, and their state.
+func (r *PutRequest) addAnswer(answer causal.Lookup, state causal.State) {
+	r.lookup, r.cachedPlacement = answer, nil
+	switch {
+	case r.TTLUpdate.IsTouch():
+		r.setReadState(causal.MergeKeepingTouches(r.Policy, r.TTLUpdate.ReadState, state))
+	case r.baseState != nil:
+		r.baseState = new(causal.MergeKeepingTouches(r.Policy, *r.baseState, state))
+	default:
+		r.baseState = &state
 	}
-	req.baseState, req.lookup, req.cachedPlacement = &got.State, got.lookup, nil
-	if req.Policy == causal.LastWriteWins {
-		// The highest timestamp wins, so no mark could stop this attempt if another overtook it while this
-		// node was paused. The answer expires instead. If the network is merely slow, the next one lasts longer.
-		req.Write.UnseenUntilMillis = began.Add(validity + got.allowance).UnixMilli()
-		validity = 2 * max(validity, c.clock.WallTime().Sub(began))
-	}
-	return validity, nil
 }
 
 // lookUp asks a strict quorum about a write. If none answers, it asks only the replicas that the write itself
-// needs, so that a retry is as available as a first attempt. began is the wall time before the last read.
-func (c *Coordinator) lookUp(ctx context.Context, req *PutRequest) (got GetResult, began time.Time, err error) {
+// needs, so that a retry is as available as a first attempt.
+func (c *Coordinator) lookUp(ctx context.Context, req *PutRequest) (GetResult, error) {
 	quorumLevel, writeLevel := lookupLevels(req.W, req.N)
 	read := GetRequest{
 		Item: req.Item, Group: req.Group, R: quorumLevel, Policy: req.Policy, Strict: true, Sync: req.Sync,
-		lookup: &LookupRequest{req.Write.RequestID, req.Write.Attempt, req.Policy},
+		lookup: &LookupRequest{ID: req.Write.RequestID, Attempt: req.Write.Attempt, Policy: req.Policy},
 	}
 	hasSecondChoice := !req.Strict || writeLevel != quorumLevel
 	firstCtx := ctx
@@ -84,24 +83,16 @@ func (c *Coordinator) lookUp(ctx context.Context, req *PutRequest) (got GetResul
 		firstCtx, cancel = withLookupTimeout(ctx, 2)
 		defer cancel()
 	}
-	began = c.clock.WallTime()
-	got, err = c.Get(firstCtx, read)
+	got, err := c.Get(firstCtx, read)
 	if hasSecondChoice && errors.Is(err, ErrQuorum) && refusalIn(err) == nil && ctx.Err() == nil {
-		began = c.clock.WallTime()
-		if req.Write.HasTimedOut(began.UnixMilli()) {
-			// Fallbacks and a minority of the owners know nothing of a retry that a majority has acknowledged. A
-			// client that still waits has made no retry, and can safely use a new ID.
-			c.metrics.RecordRefusedRetry()
-			return got, began, ErrAttemptTimedOut
-		}
 		read.R, read.Strict, read.avoid = writeLevel, req.Strict, got.silentNodes
 		got, err = c.Get(ctx, read)
 	}
 	if refusal := refusalIn(err); refusal != nil {
 		c.metrics.RecordRefusedRetry()
-		return got, began, refusal
+		return got, refusal
 	}
-	return got, began, err
+	return got, err
 }
 
 // withLookupTimeout limits a lookup to maxQuorumLookupTime, and to the request's remaining time divided by parts.
@@ -142,7 +133,6 @@ func refusalIn(err error) error {
 type lookupResult struct {
 	lookup      causal.Lookup
 	silentNodes []ring.NodeID // were asked, but failed or have not answered
-	allowance   time.Duration // two round trips to the most distant replica that has answered
 }
 
 // recordLookup notes a replica's answer to a lookup. A refusal becomes a failure, so the read asks another replica.
@@ -164,7 +154,6 @@ func (r *inflightGet) combineLookups() (out lookupResult) {
 		node := r.candidates[replica].node
 		if r.tally.IsPartOfResult(replica) {
 			answers = append(answers, answer)
-			out.allowance = max(out.allowance, 2*r.c.crossDCAllowance(r.pl.epoch, node))
 		} else if node != r.c.self {
 			out.silentNodes = append(out.silentNodes, node)
 		}

@@ -79,6 +79,9 @@ type PutResult struct {
 	// AlreadyApplied is set if the request ID was already applied. No version was then created,
 	// unless the item is a counter.
 	AlreadyApplied bool
+	// Overwritten is set, with AlreadyApplied, if a concurrent write has won over this one during its lookup. Version is
+	// then the version that the write would have stored.
+	Overwritten bool
 	// RepeatedIncrements is AlreadyApplied for each increment of a write to a counter.
 	RepeatedIncrements causal.IncrementSet
 	// PredecessorHashes, if not nil, identifies the state that the write replaced. A replica that has the
@@ -97,7 +100,8 @@ type PutResult struct {
 // Put creates no version for a request ID that the item has already seen. Put has no effect if it
 // fails with ErrRequestIDTooOld or *causal.OffsetError (the request ID's time is out of bounds),
 // *causal.BoundError (the clock has reached the limit set by SetHLCBound), *ItemLimitError,
-// causal.ErrLookupNeeded, *HintQuotaError, ErrMustShrink, ErrMustNotGrow or *DiskFullError.
+// causal.ErrLookupNeeded, *causal.UnprovenError, *HintQuotaError, ErrMustShrink, ErrMustNotGrow or
+// *DiskFullError.
 func (s *Store) Put(ctx context.Context, p PutRequest) (PutResult, Commit, error) {
 	result, c, err := s.put(ctx, p)
 	if err == nil && result.syncBeforeReplicating {
@@ -170,7 +174,7 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	// A retry creates no version, so there is normally nothing to store. However, this replica may
 	// have just received the earlier attempt's version through the merge with p.BaseState, and must
 	// then store it. It must also store the request ID that WithOverwritten has added, or its hints would omit it.
-	mayHaveGrown := p.BaseState != nil || p.Policy == causal.LastWriteWins && !p.TTLUpdate.IsTouch()
+	mayHaveGrown := p.BaseState != nil || p.Write.Proof.Effect == causal.TimestampEffect || p.Policy == causal.LastWriteWins
 	if !changed && mayHaveGrown && len(result.State.Versions) > 0 {
 		it.new.state, changed = result.State, !sameState(before, result.State)
 	}
@@ -191,6 +195,9 @@ func (s *Store) afterPutApplied(it *itemUpdate, p *PutRequest, before causal.Sta
 		received = *p.BaseState
 	}
 	s.engine.requests.record(it, p.Policy, before, received)
+	if p.TTLUpdate.IsTouch() {
+		s.engine.requests.recordTouch(it, p.Write.RequestID)
+	}
 	result.State = result.State.WithWatermarksFrom(s.watermarksForPut(p))
 }
 
@@ -213,7 +220,8 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 	}
 	state := s.mergeWithBaseState(it, &p)
 	found := causal.LookupNone
-	switch v, known := state.FindRequest(p.Write.RequestID); {
+	v, known := state.FindRequest(p.Write.RequestID)
+	switch {
 	case known && v == nil:
 		return PutResult{State: state, AlreadyApplied: true}, nil
 	case known && v.Dot.HLC > p.TimestampAbove:
@@ -233,7 +241,14 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 	if err != nil {
 		return PutResult{}, err
 	}
-	if err := p.checkAttempt(clock, found); err != nil {
+	if err := p.checkAttempt(found); err != nil {
+		return PutResult{}, err
+	}
+	if h, err = s.provenTimestamp(clock, &p.Write.Proof, h, after); err != nil {
+		// On a hot item, another write wins during almost every lookup, so a new timestamp would not help.
+		if result, ok := s.overwrittenResult(it, &p, state); ok && !known {
+			return result, nil
+		}
 		return PutResult{}, err
 	}
 	state = p.withOwnMark(state)
@@ -244,18 +259,18 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 		}
 		p.Write.TTL = current.RemainingTTL(h, p.Write.TTL)
 	}
-	next, v := causal.Mint(p.Policy, state.WithWatermarksFrom(watermarks), it.new.actor, h, p.Write)
+	next, created := causal.Mint(p.Policy, state.WithWatermarksFrom(watermarks), it.new.actor, h, p.Write)
 	next = next.WithWatermarksFrom(state)
 	if err := s.CheckLimits(state, next); err != nil {
 		if p.Policy != causal.AddWins {
 			return PutResult{}, err
 		}
 		p.Write.Context = contextToShrinkElement(state, &p.Write)
-		next, v = causal.Mint(p.Policy, state.WithWatermarksFrom(watermarks), it.new.actor, h, p.Write)
+		next, created = causal.Mint(p.Policy, state.WithWatermarksFrom(watermarks), it.new.actor, h, p.Write)
 		next = next.WithWatermarksFrom(state)
 	}
 	it.new.state, it.processID = next, s.engine.processID
-	return PutResult{State: next, Version: v, PredecessorHashes: s.predecessorHashes(it, &p)}, nil
+	return PutResult{State: next, Version: created, PredecessorHashes: s.predecessorHashes(it, &p)}, nil
 }
 
 // mergeWithBaseState returns the state on which the put builds: the stored state, with any earlier

@@ -18,7 +18,8 @@ const (
 
 // requestLog remembers, in memory, the request IDs that this replica has received and that their items
 // no longer hold. A hot item evicts an ID within milliseconds. Without the log, the replica could not tell
-// whether it has applied a write, and most retries would have to be refused.
+// whether it has applied a write, and most retries would have to be refused. The log also has the IDs of touches,
+// which no item ever holds.
 //
 // The log also tracks what it lacks, so a restart or an overflow causes refusals and not wrong answers.
 // The zero value is ready, and safe for concurrent use.
@@ -80,6 +81,14 @@ func (l *requestLog) record(it *itemUpdate, policy causal.Policy, before, receiv
 		l.addLocked(item.request(id))
 	}
 	l.trimLocked(after.MaxHLC().Millis() - causal.RetryWindow.Milliseconds())
+}
+
+// recordTouch logs the ID of a touch that it.new reflects.
+func (l *requestLog) recordTouch(it *itemUpdate, id causal.RequestID) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.addLocked(loggedItemOf(it).request(id))
+	l.trimLocked(id.Millis() - causal.RetryWindow.Milliseconds())
 }
 
 func hasEvictions(policy causal.Policy, s causal.State) bool {
@@ -158,15 +167,34 @@ func (l *requestLog) lookup(it *itemUpdate, policy causal.Policy, state causal.S
 	item := loggedItemOf(it)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.clock != nil { // the node may have started with a clock that was far ahead
-		l.completeFromMillis = min(l.completeFromMillis, l.clock.Peek().Millis()+1)
-	}
 	switch {
 	case l.hasLocked(item.request(id)) && policy.MayHaveForgotten(it.old.state, id):
 		return causal.LookupApplied
-	case id.Millis() < l.completeFromMillis,
+	case l.mayLackLocked(id),
 		id.Millis() <= max(l.gaps[item], l.gapLocked(item, policy, it.old.state, state)):
 		return causal.LookupInconclusive
 	}
 	return causal.LookupUnseen
+}
+
+// lookupTouch reports whether a touch has reached this replica.
+func (l *requestLog) lookupTouch(it *itemUpdate, id causal.RequestID) causal.Lookup {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch logged := l.hasLocked(loggedItemOf(it).request(id)); {
+	case logged && it.old.state.ChangedSince(id.Millis()):
+		return causal.LookupApplied
+	// A fallback may have handed off the item. A hint carries no ID, so only this node knows that it has the touch.
+	case logged, l.mayLackLocked(id):
+		return causal.LookupInconclusive
+	}
+	return causal.LookupUnseen
+}
+
+// mayLackLocked reports whether id is older than the part of the log that is complete.
+func (l *requestLog) mayLackLocked(id causal.RequestID) bool {
+	if l.clock != nil { // the node may have started with a clock that was far ahead
+		l.completeFromMillis = min(l.completeFromMillis, l.clock.Peek().Millis()+1)
+	}
+	return id.Millis() < l.completeFromMillis
 }

@@ -14,6 +14,8 @@ type LookupRequest struct {
 	Attempt causal.Attempt
 	// MayMark lets the store mark the ID.
 	MayMark bool
+	// IsTouch is set if the write is a touch, whose ID is only in the request log.
+	IsTouch bool
 }
 
 // Lookup reports whether the replica has received a write. Unless the write was replaced or may have been, it
@@ -52,6 +54,9 @@ func (s *Store) Lookup(ctx context.Context, r LookupRequest) (causal.Lookup, err
 
 func (s *Store) answerLookup(it *itemUpdate, r *LookupRequest) (answer causal.Lookup, needsMark bool) {
 	state := it.old.state
+	if r.IsTouch {
+		return s.engine.requests.lookupTouch(it, r.ID), false
+	}
 	live, known := state.FindRequest(r.ID)
 	if answer = causal.LookupApplied; !known {
 		answer = s.engine.requests.lookup(it, r.Policy, state, r.ID)
@@ -86,11 +91,10 @@ func (s *Store) findUnknownRequest(it *itemUpdate, p *PutRequest, state causal.S
 }
 
 // checkAttempt returns an error if another attempt of the write may have taken effect. found is the result of
-// findUnknownRequest. Call it after choosing the timestamp, so that a pause in between cannot go unnoticed.
-func (p *PutRequest) checkAttempt(clock *causal.Clock, found causal.Lookup) error {
+// findUnknownRequest.
+func (p *PutRequest) checkAttempt(found causal.Lookup) error {
 	hasAsked := p.Lookup != causal.LookupNone
-	if until := p.Write.UnseenUntilMillis; until != 0 && clock.WallTime().UnixMilli() > until ||
-		p.Write.Attempt != causal.FirstAttempt && !hasAsked {
+	if p.Write.Attempt != causal.FirstAttempt && !hasAsked {
 		return causal.ErrLookupNeeded
 	}
 	// A first attempt is safe at quorum, because a retry that overtook it has left marks. Only the clients of

@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"errors"
 	"testing"
 	"time"
 
@@ -83,16 +82,4 @@ func TestAcknowledgedLWWLoserIsKnownToQuorum(t *testing.T) {
 	if got, want := a.get(t, k).Context(), b.get(t, k).Context(); !got.Equal(want) {
 		t.Errorf("the coordinator stores the history %v, but its replica stores %v", got, want)
 	}
-}
-
-func TestExpiredLookupCreatesNoVersion(t *testing.T) {
-	s, k := openTestStore(t, vfs.NewMem()), testKey("k", "")
-	w := s.newWrite("v")
-	w.UnseenUntilMillis = s.time.ms.Load()
-	s.time.advance(time.Millisecond)
-	_, _, err := s.Put(t.Context(), PutRequest{Key: k, Policy: causal.LastWriteWins, Write: w, Lookup: causal.LookupUnseen})
-	if !errors.Is(err, causal.ErrLookupNeeded) {
-		t.Errorf("got %v, want ErrLookupNeeded", err)
-	}
-	wantValues(t, s.get(t, k), "")
 }

@@ -2,21 +2,15 @@ package storage
 
 import (
 	"errors"
-	"fmt"
 	"slices"
-	"time"
 
 	"github.com/starling-db/starling/causal"
 )
 
 // ErrNothingToTouch means that a TTL update (touch) has no version to update. Either the item has
-// no live version, or a later request has replaced the specified versions or updated their TTL.
+// no live version, or a later request has replaced the specified versions.
 var ErrNothingToTouch = errors.New(
 	"storage: cannot update the TTL: the item does not exist, or the specified versions have since changed")
-
-// errTouchOvertaken rejects a touch that would undo a later write or touch (see isOvertakenTouch).
-var errTouchOvertaken = fmt.Errorf("%w: the item has received another TTL since this touch was first sent; "+
-	"read the item, and if the touch is still needed, send it with a new request ID", ErrRequestIDTooOld)
 
 // updateTTL computes an item's new state for a write that changes only the TTL. It merges the
 // coordinator's read result into the item, and changes the expiration time of the live versions.
@@ -31,23 +25,38 @@ func (s *Store) updateTTL(clock *causal.Clock, it *itemUpdate, p PutRequest) (Pu
 	if err != nil {
 		return PutResult{}, err
 	}
-	if len(p.TTLUpdate.OnlyDots) > 0 && isStaleTTLUpdate(state, p.Write.RequestID, h) {
-		return PutResult{}, ErrNothingToTouch
-	}
 	dots := p.TTLUpdate.OnlyDots
 	if p.Policy == causal.AddWins {
 		dots = withHiddenSiblings(state, dots)
 	}
-	next, v := causal.Touch(state, dots, h, p.Write.TTL)
-	if v == nil {
+	targets := touchedVersions(state, dots, h)
+	if p.Lookup == causal.LookupApplied {
+		result := PutResult{State: state, AlreadyApplied: true}
+		if len(targets) > 0 {
+			result.Version = targets[len(targets)-1]
+		}
+		return result, nil
+	}
+	if len(targets) == 0 {
 		return PutResult{}, ErrNothingToTouch
 	}
-	// This comes second, because clients of all releases recover from ErrNothingToTouch by reading again.
-	if isOvertakenTouch(state, &p.Write, clock.MaxOffset()) {
-		return PutResult{}, errTouchOvertaken
+	if h, err = s.provenTimestamp(clock, &p.Write.Proof, h, after); err != nil {
+		// On a hot item, another write or touch wins during almost every lookup, so a new timestamp would not help.
+		proven := p.Write.Proof.Timestamp
+		isOlder := func(v causal.Version) bool { return max(v.Dot.HLC, v.Touched) <= proven }
+		if proven != 0 && !slices.ContainsFunc(targets, isOlder) {
+			return PutResult{State: state, Version: targets[len(targets)-1], AlreadyApplied: true, Overwritten: true}, nil
+		}
+		return PutResult{}, err
 	}
+	next, v := causal.Touch(state, dots, h, p.Write.TTL)
 	it.new.state, it.processID = next, s.engine.processID
 	return PutResult{State: next, Version: *v}, nil
+}
+
+// touchedVersions returns the versions that a touch of the given dots changes at time h.
+func touchedVersions(s causal.State, dots []causal.Dot, h causal.HLC) []causal.Version {
+	return slices.DeleteFunc(slices.Clone(s.Versions), func(v causal.Version) bool { return !v.IsTouchedBy(dots, h) })
 }
 
 // withHiddenSiblings returns dots plus the dot of every version in s that precedes one of them.
@@ -63,38 +72,6 @@ func withHiddenSiblings(s causal.State, dots []causal.Dot) []causal.Dot {
 		hidden = hidden || slices.Contains(dots, v.Dot)
 	}
 	return all
-}
-
-// staleTTLUpdateAge is the age of a request ID above which a TTL update counts as delayed: the client
-// may already have completed its call through another node. Clients wait twice this long before
-// they try another node.
-const staleTTLUpdateAge = 50 * time.Millisecond
-
-// isStaleTTLUpdate reports whether a TTL update that runs at time h must be rejected. That is the case
-// if its request ID is older than staleTTLUpdateAge, and the item's TTL has been updated since the ID
-// was generated. The client may have completed this call through another node and then set a
-// different TTL, which this delayed attempt would overwrite. If the client is still waiting
-// instead, it retries with a new request ID.
-func isStaleTTLUpdate(state causal.State, id causal.RequestID, h causal.HLC) bool {
-	return state.LastTouched().Millis() >= id.Millis() && h.Millis()-id.Millis() > staleTTLUpdateAge.Milliseconds()
-}
-
-// isOvertakenTouch reports whether a value was written or touched with another TTL after the touch w began. Another
-// attempt of w may have been acknowledged before that. Listed versions do not reveal this if the HTTP API has read
-// them on behalf of a delayed request. A value with the same TTL may be the work of w's other attempt, so w proceeds.
-//
-// Outside linearizable buckets, a touch stores no request ID, so no lookup can recognize its late attempts.
-// The store compares times instead. The timestamp in w's request ID comes from the client's clock, so a
-// change counts as later only beyond the maximum clock offset.
-func isOvertakenTouch(state causal.State, w *causal.Write, maxClockOffset time.Duration) bool {
-	return slices.ContainsFunc(state.Versions, func(v causal.Version) bool {
-		changedMillis, ttlMillis := max(v.Dot.HLC, v.Touched).Millis(), int64(0)
-		if v.ExpiresAt != 0 {
-			ttlMillis = v.ExpiresAt.Millis() - changedMillis
-		}
-		isLater := changedMillis > w.RequestID.Millis()+maxClockOffset.Milliseconds()
-		return !v.Tombstone && isLater && ttlMillis != w.TTL.Milliseconds()
-	})
 }
 
 // mergeReadState returns the item merged with the state that the coordinator read from the

@@ -84,33 +84,3 @@ func TestKeepTTLOfRemoteVersion(t *testing.T) {
 		t.Errorf("expires at %v, want %v: %v", res.Version.ExpiresAt, want, err)
 	}
 }
-
-// A delayed touch, such as one held up on a paused node, must not override a touch that was issued
-// later.
-func TestStaleTouchDoesNotOverrideLaterOnes(t *testing.T) {
-	s, k := openTestStore(t, vfs.NewMem()), testKey("a", "")
-	touch := causal.TTLUpdate{TouchOnly: true, OnlyDots: []causal.Dot{s.overwrite(t, k, "v").Version.Dot}}
-	stale := s.newWrite("")
-	stale.TTL = time.Second
-	s.time.advance(200 * time.Millisecond)
-	_, err := s.putWithTTLUpdate(t, k, 0, touch)
-	must(t, err)
-	if _, _, err := s.Put(t.Context(), PutRequest{Key: k, Write: stale, TTLUpdate: &touch, Group: 3}); !errors.Is(err,
-		ErrNothingToTouch) {
-		t.Errorf("the stale attempt: got %v, want ErrNothingToTouch", err)
-	}
-	if at := s.get(t, k).Versions[0].ExpiresAt; at != 0 {
-		t.Errorf("the value expires at %v, want never", at)
-	}
-}
-
-// A touch changes only live values, so a later tombstone beside them has no TTL that it could undo.
-func TestTouchIsNotOvertakenByATombstone(t *testing.T) {
-	touch := &causal.Write{RequestID: causal.RequestID{}.WithMillis(testStartMillis), TTL: time.Hour}
-	for _, isTombstone := range []bool{false, true} {
-		later := causal.Version{Dot: causal.Dot{HLC: causal.NewHLC(testStartMillis+2000, 0)}, Tombstone: isTombstone}
-		if got := isOvertakenTouch(causal.State{Versions: []causal.Version{later}}, touch, time.Second); got == isTombstone {
-			t.Errorf("after a version with tombstone = %t, the touch is overtaken: %t", isTombstone, got)
-		}
-	}
-}

@@ -25,8 +25,6 @@ type Detector struct {
 	start                             time.Time
 	lastTickNanos, stallGraceEndNanos atomic.Int64
 	numStalls                         atomic.Uint64
-	// lastRecoveryNanos is when a node last became Alive, in nanoseconds since start.
-	lastRecoveryNanos atomic.Int64
 
 	// mu guards the fields below and the non-atomic fields of each nodeHealth. It is never held
 	// while a subscriber runs.
@@ -90,18 +88,6 @@ func (d *Detector) State(id ring.NodeID) State {
 	return Dead
 }
 
-// SinceOutage returns the time since this process last started, resumed after a stall, or regained
-// contact with a node. It may have missed messages until then.
-func (d *Detector) SinceOutage() time.Duration {
-	now := d.opts.Now().Sub(d.start)
-	ticked := time.Duration(d.lastTickNanos.Load())
-	if ticked != 0 && now-ticked > stallThreshold {
-		return 0 // Tick has not yet noticed the stall
-	}
-	stallEnd := time.Duration(d.stallGraceEndNanos.Load()) - stallGrace
-	return now - max(stallEnd, time.Duration(d.lastRecoveryNanos.Load()))
-}
-
 // noReplyNanos is the value of nodeHealth.lastReplyNanos if there is no reply since the last failure.
 const noReplyNanos = math.MinInt64
 
@@ -160,9 +146,6 @@ func (d *Detector) setState(id ring.NodeID, h *nodeHealth, to State, reason stri
 	from := h.currentState()
 	if from == to {
 		return
-	}
-	if to == Alive {
-		d.lastRecoveryNanos.Store(int64(d.opts.Now().Sub(d.start)))
 	}
 	h.state.Store(uint32(to))
 	d.pendingChanges = append(d.pendingChanges, StateChange{Node: id, From: from, To: to, Reason: reason})

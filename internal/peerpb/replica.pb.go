@@ -2456,8 +2456,10 @@ type WriteState struct {
 	Predecessor []byte `protobuf:"bytes,9,opt,name=predecessor,proto3" json:"predecessor,omitempty"`
 	// The coordinator's process ID, if another owner has relayed the write.
 	CoordinatorProcess uint64 `protobuf:"fixed64,10,opt,name=coordinator_process,json=coordinatorProcess,proto3" json:"coordinator_process,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The request ID of the touch that the state carries, which the receiver logs for lookups. Release 0.8 ignores it.
+	TouchId       []byte `protobuf:"bytes,11,opt,name=touch_id,json=touchId,proto3" json:"touch_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WriteState) Reset() {
@@ -2558,6 +2560,13 @@ func (x *WriteState) GetCoordinatorProcess() uint64 {
 		return x.CoordinatorProcess
 	}
 	return 0
+}
+
+func (x *WriteState) GetTouchId() []byte {
+	if x != nil {
+		return x.TouchId
+	}
+	return nil
 }
 
 // WriteStateReply is the reply to a WriteState request.
@@ -2791,8 +2800,13 @@ type ReadDigests struct {
 	SortKeys      [][]byte `protobuf:"bytes,4,rep,name=sort_keys,json=sortKeys,proto3" json:"sort_keys,omitempty"`
 	// As `ReadState.wants_leaf_hash`.
 	WantsLeafHashes bool `protobuf:"varint,5,opt,name=wants_leaf_hashes,json=wantsLeafHashes,proto3" json:"wants_leaf_hashes,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Either empty, or one request ID for each item. The receiver then looks them up, without marks, instead of reading
+	// digests. Release 0.8 ignores it.
+	LookupIds [][]byte `protobuf:"bytes,6,rep,name=lookup_ids,json=lookupIds,proto3" json:"lookup_ids,omitempty"`
+	// The bucket's conflict policy. Set only with `lookup_ids`.
+	Conflict      v1.ConflictPolicy `protobuf:"varint,7,opt,name=conflict,proto3,enum=starling.v1.ConflictPolicy" json:"conflict,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReadDigests) Reset() {
@@ -2860,6 +2874,20 @@ func (x *ReadDigests) GetWantsLeafHashes() bool {
 	return false
 }
 
+func (x *ReadDigests) GetLookupIds() [][]byte {
+	if x != nil {
+		return x.LookupIds
+	}
+	return nil
+}
+
+func (x *ReadDigests) GetConflict() v1.ConflictPolicy {
+	if x != nil {
+		return x.Conflict
+	}
+	return v1.ConflictPolicy(0)
+}
+
 // ReadDigestsReply is the reply to a ReadDigests request.
 type ReadDigestsReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2870,7 +2898,9 @@ type ReadDigestsReply struct {
 	// bytes), and replaces its digest.
 	LeafHashes [][]byte `protobuf:"bytes,2,rep,name=leaf_hashes,json=leafHashes,proto3" json:"leaf_hashes,omitempty"`
 	// See `ReadStateReply.awaits_hints`.
-	AwaitsHints   bool `protobuf:"varint,3,opt,name=awaits_hints,json=awaitsHints,proto3" json:"awaits_hints,omitempty"`
+	AwaitsHints bool `protobuf:"varint,3,opt,name=awaits_hints,json=awaitsHints,proto3" json:"awaits_hints,omitempty"`
+	// The `causal.Lookup` of each of `ReadDigests.lookup_ids`.
+	Lookups       []byte `protobuf:"bytes,4,opt,name=lookups,proto3" json:"lookups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2924,6 +2954,13 @@ func (x *ReadDigestsReply) GetAwaitsHints() bool {
 		return x.AwaitsHints
 	}
 	return false
+}
+
+func (x *ReadDigestsReply) GetLookups() []byte {
+	if x != nil {
+		return x.Lookups
+	}
+	return nil
 }
 
 // RelayState asks the receiver to relay a WriteState to another owner. The WriteState comes from
@@ -3056,7 +3093,11 @@ type ReadState struct {
 	// more than this many milliseconds ago.
 	MaxStalenessMs uint64 `protobuf:"varint,10,opt,name=max_staleness_ms,json=maxStalenessMs,proto3" json:"max_staleness_ms,omitempty"`
 	// If true, the receiver rejects an older epoch even if the item's owners are the same.
-	ExactEpoch    bool `protobuf:"varint,11,opt,name=exact_epoch,json=exactEpoch,proto3" json:"exact_epoch,omitempty"`
+	ExactEpoch bool `protobuf:"varint,11,opt,name=exact_epoch,json=exactEpoch,proto3" json:"exact_epoch,omitempty"`
+	// If true, the receiver does not mark `lookup_id`. Release 0.8 ignores it.
+	SkipMark bool `protobuf:"varint,12,opt,name=skip_mark,json=skipMark,proto3" json:"skip_mark,omitempty"`
+	// True if `lookup_id` is that of a touch. Requires feature level 15.
+	LookupTouch   bool `protobuf:"varint,13,opt,name=lookup_touch,json=lookupTouch,proto3" json:"lookup_touch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3164,6 +3205,20 @@ func (x *ReadState) GetMaxStalenessMs() uint64 {
 func (x *ReadState) GetExactEpoch() bool {
 	if x != nil {
 		return x.ExactEpoch
+	}
+	return false
+}
+
+func (x *ReadState) GetSkipMark() bool {
+	if x != nil {
+		return x.SkipMark
+	}
+	return false
+}
+
+func (x *ReadState) GetLookupTouch() bool {
+	if x != nil {
+		return x.LookupTouch
 	}
 	return false
 }
@@ -4018,7 +4073,11 @@ type Forward struct {
 	Priority bool `protobuf:"varint,14,opt,name=priority,proto3" json:"priority,omitempty"`
 	// The increment's writer belongs to a node, so it may use the capacity that counters reserve for
 	// such writers. Release 0.8 requires it for such a writer.
-	NodeWriter    bool `protobuf:"varint,13,opt,name=node_writer,json=nodeWriter,proto3" json:"node_writer,omitempty"`
+	NodeWriter bool `protobuf:"varint,13,opt,name=node_writer,json=nodeWriter,proto3" json:"node_writer,omitempty"`
+	// The write is an item of a client's batch.
+	InBatch bool `protobuf:"varint,12,opt,name=in_batch,json=inBatch,proto3" json:"in_batch,omitempty"`
+	// The write may take effect only until `WriteOptions.expires_ms`, because its other attempts have other request IDs.
+	OnlyPromised  bool `protobuf:"varint,11,opt,name=only_promised,json=onlyPromised,proto3" json:"only_promised,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4140,6 +4199,20 @@ func (x *Forward) GetPriority() bool {
 func (x *Forward) GetNodeWriter() bool {
 	if x != nil {
 		return x.NodeWriter
+	}
+	return false
+}
+
+func (x *Forward) GetInBatch() bool {
+	if x != nil {
+		return x.InBatch
+	}
+	return false
+}
+
+func (x *Forward) GetOnlyPromised() bool {
+	if x != nil {
+		return x.OnlyPromised
 	}
 	return false
 }
@@ -10613,7 +10686,7 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\x04code\x18\x04 \x01(\rR\x04code\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xec\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x87\x03\n" +
 	"\n" +
 	"WriteState\x12,\n" +
 	"\x04item\x18\x01 \x01(\v2\x18.starling.v1.ItemAddressR\x04item\x12\x14\n" +
@@ -10628,7 +10701,8 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\x06relays\x18\b \x01(\rR\x06relays\x12 \n" +
 	"\vpredecessor\x18\t \x01(\fR\vpredecessor\x12/\n" +
 	"\x13coordinator_process\x18\n" +
-	" \x01(\x06R\x12coordinatorProcess\"6\n" +
+	" \x01(\x06R\x12coordinatorProcess\x12\x19\n" +
+	"\btouch_id\x18\v \x01(\fR\atouchId\"6\n" +
 	"\x0fWriteStateReply\x12#\n" +
 	"\rmissing_marks\x18\x01 \x03(\fR\fmissingMarks\"\xee\x02\n" +
 	"\n" +
@@ -10649,24 +10723,28 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\rsingle_writes\x18\n" +
 	" \x01(\bR\fsingleWrites\"H\n" +
 	"\x0fWriteBatchReply\x125\n" +
-	"\boutcomes\x18\x01 \x03(\x0e2\x19.starling.v1.WriteOutcomeR\boutcomes\"\xa8\x01\n" +
+	"\boutcomes\x18\x01 \x03(\x0e2\x19.starling.v1.WriteOutcomeR\boutcomes\"\x80\x02\n" +
 	"\vReadDigests\x12\x1b\n" +
 	"\tbucket_id\x18\x01 \x01(\x06R\bbucketId\x12\f\n" +
 	"\x01n\x18\x02 \x01(\rR\x01n\x12%\n" +
 	"\x0epartition_keys\x18\x03 \x03(\fR\rpartitionKeys\x12\x1b\n" +
 	"\tsort_keys\x18\x04 \x03(\fR\bsortKeys\x12*\n" +
-	"\x11wants_leaf_hashes\x18\x05 \x01(\bR\x0fwantsLeafHashes\"p\n" +
+	"\x11wants_leaf_hashes\x18\x05 \x01(\bR\x0fwantsLeafHashes\x12\x1d\n" +
+	"\n" +
+	"lookup_ids\x18\x06 \x03(\fR\tlookupIds\x127\n" +
+	"\bconflict\x18\a \x01(\x0e2\x1b.starling.v1.ConflictPolicyR\bconflict\"\x8a\x01\n" +
 	"\x10ReadDigestsReply\x12\x18\n" +
 	"\adigests\x18\x01 \x03(\fR\adigests\x12\x1f\n" +
 	"\vleaf_hashes\x18\x02 \x03(\fR\n" +
 	"leafHashes\x12!\n" +
-	"\fawaits_hints\x18\x03 \x01(\bR\vawaitsHints\"4\n" +
+	"\fawaits_hints\x18\x03 \x01(\bR\vawaitsHints\x12\x18\n" +
+	"\alookups\x18\x04 \x01(\fR\alookups\"4\n" +
 	"\n" +
 	"RelayState\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\fR\x06digest\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\fR\x02to\"A\n" +
 	"\x0fRelayStateReply\x12.\n" +
-	"\x04vote\x18\x01 \x01(\v2\x1a.starling.v1.VoteItemReplyR\x04vote\"\x97\x03\n" +
+	"\x04vote\x18\x01 \x01(\v2\x1a.starling.v1.VoteItemReplyR\x04vote\"\xd7\x03\n" +
 	"\tReadState\x12,\n" +
 	"\x04item\x18\x01 \x01(\v2\x18.starling.v1.ItemAddressR\x04item\x12\x1f\n" +
 	"\vdigest_only\x18\x02 \x01(\bR\n" +
@@ -10684,7 +10762,9 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\x10max_staleness_ms\x18\n" +
 	" \x01(\x04R\x0emaxStalenessMs\x12\x1f\n" +
 	"\vexact_epoch\x18\v \x01(\bR\n" +
-	"exactEpoch\"\xe8\x01\n" +
+	"exactEpoch\x12\x1b\n" +
+	"\tskip_mark\x18\f \x01(\bR\bskipMark\x12!\n" +
+	"\flookup_touch\x18\r \x01(\bR\vlookupTouch\"\xe8\x01\n" +
 	"\x0eReadStateReply\x12\x19\n" +
 	"\x05state\x18\x01 \x01(\fH\x00R\x05state\x88\x01\x01\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\fR\x06digest\x12\x1e\n" +
@@ -10759,7 +10839,7 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\tRangeItem\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\fR\x05state\x12\x12\n" +
-	"\x04late\x18\x03 \x01(\bR\x04late\"\x86\x04\n" +
+	"\x04late\x18\x03 \x01(\bR\x04late\"\xc6\x04\n" +
 	"\aForward\x12+\n" +
 	"\x03put\x18\x01 \x01(\v2\x17.starling.v1.PutRequestH\x00R\x03put\x124\n" +
 	"\x06delete\x18\x02 \x01(\v2\x1a.starling.v1.DeleteRequestH\x00R\x06delete\x124\n" +
@@ -10773,7 +10853,9 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\tbucket_id\x18\x0f \x01(\x06R\bbucketId\x12\x1a\n" +
 	"\bpriority\x18\x0e \x01(\bR\bpriority\x12\x1f\n" +
 	"\vnode_writer\x18\r \x01(\bR\n" +
-	"nodeWriterB\t\n" +
+	"nodeWriter\x12\x19\n" +
+	"\bin_batch\x18\f \x01(\bR\ainBatch\x12#\n" +
+	"\ronly_promised\x18\v \x01(\bR\fonlyPromisedB\t\n" +
 	"\arequest\"\x8f\x01\n" +
 	"\x11GuaranteedForward\x12#\n" +
 	"\rsession_token\x18\x01 \x01(\tR\fsessionToken\x12*\n" +
@@ -11610,90 +11692,91 @@ var file_starling_peer_replica_proto_depIdxs = []int32{
 	138, // 99: starling.v1.WriteBatch.conflict:type_name -> starling.v1.ConflictPolicy
 	139, // 100: starling.v1.WriteBatch.durability:type_name -> starling.v1.Durability
 	0,   // 101: starling.v1.WriteBatchReply.outcomes:type_name -> starling.v1.WriteOutcome
-	24,  // 102: starling.v1.RelayStateReply.vote:type_name -> starling.v1.VoteItemReply
-	137, // 103: starling.v1.ReadState.item:type_name -> starling.v1.ItemAddress
-	138, // 104: starling.v1.ReadState.conflict:type_name -> starling.v1.ConflictPolicy
-	137, // 105: starling.v1.VoteItem.item:type_name -> starling.v1.ItemAddress
-	1,   // 106: starling.v1.VoteItem.kind:type_name -> starling.v1.VoteKind
-	23,  // 107: starling.v1.VoteItem.ballot:type_name -> starling.v1.Ballot
-	23,  // 108: starling.v1.VoteItemReply.promised:type_name -> starling.v1.Ballot
-	26,  // 109: starling.v1.ReadRange.skip:type_name -> starling.v1.SkipDead
-	29,  // 110: starling.v1.ReadRangeReply.items:type_name -> starling.v1.RangeItem
-	27,  // 111: starling.v1.ReadRangeReply.spans:type_name -> starling.v1.DeadSpan
-	140, // 112: starling.v1.Forward.put:type_name -> starling.v1.PutRequest
-	141, // 113: starling.v1.Forward.delete:type_name -> starling.v1.DeleteRequest
-	142, // 114: starling.v1.Forward.change:type_name -> starling.v1.ChangeRequest
-	143, // 115: starling.v1.Forward.touch:type_name -> starling.v1.TouchRequest
-	144, // 116: starling.v1.Forward.increment:type_name -> starling.v1.IncrementRequest
-	31,  // 117: starling.v1.Forward.guaranteed:type_name -> starling.v1.GuaranteedForward
-	145, // 118: starling.v1.Forward.transaction_step:type_name -> starling.v1.TransactionStep
-	30,  // 119: starling.v1.GuaranteedForward.write:type_name -> starling.v1.Forward
-	146, // 120: starling.v1.ForwardReply.put:type_name -> starling.v1.PutResponse
-	147, // 121: starling.v1.ForwardReply.delete:type_name -> starling.v1.DeleteResponse
-	148, // 122: starling.v1.ForwardReply.change:type_name -> starling.v1.ChangeResponse
-	149, // 123: starling.v1.ForwardReply.transaction_step:type_name -> starling.v1.TransactionStepReply
-	137, // 124: starling.v1.Handoff.item:type_name -> starling.v1.ItemAddress
-	138, // 125: starling.v1.Handoff.conflict:type_name -> starling.v1.ConflictPolicy
-	137, // 126: starling.v1.OfferState.item:type_name -> starling.v1.ItemAddress
-	138, // 127: starling.v1.OfferState.conflict:type_name -> starling.v1.ConflictPolicy
-	44,  // 128: starling.v1.CompareRanges.ranges:type_name -> starling.v1.ComparedRange
-	42,  // 129: starling.v1.CompareRanges.log:type_name -> starling.v1.CompareLeafLog
-	43,  // 130: starling.v1.CompareRangesReply.log:type_name -> starling.v1.CompareLeafLogReply
-	48,  // 131: starling.v1.CompareItemsReply.items:type_name -> starling.v1.ComparedItem
-	150, // 132: starling.v1.ListHintsReply.hints:type_name -> starling.v1.HintStatus
-	151, // 133: starling.v1.ListHintsReply.lag:type_name -> starling.v1.NodeLag
-	54,  // 134: starling.v1.ListHintsReply.setbacks:type_name -> starling.v1.Setback
-	52,  // 135: starling.v1.ListHintsReply.usage:type_name -> starling.v1.BucketUsage
-	152, // 136: starling.v1.ListHintsReply.troubles:type_name -> starling.v1.NodeTroubles
-	153, // 137: starling.v1.ListHintsReply.security:type_name -> starling.v1.NodeSecurity
-	51,  // 138: starling.v1.ListHintsReply.delivery:type_name -> starling.v1.DeliveryReport
-	99,  // 139: starling.v1.ListHintsReply.sick:type_name -> starling.v1.SickNode
-	53,  // 140: starling.v1.BucketUsage.by_partition:type_name -> starling.v1.PartitionUsage
-	73,  // 141: starling.v1.Setback.parts:type_name -> starling.v1.Parts
-	154, // 142: starling.v1.PushState.entry:type_name -> starling.v1.BucketEntry
-	154, // 143: starling.v1.PushStateReply.entry:type_name -> starling.v1.BucketEntry
-	2,   // 144: starling.v1.Propose.step:type_name -> starling.v1.Propose.Step
-	63,  // 145: starling.v1.Ping.archive:type_name -> starling.v1.ArchiveReport
-	155, // 146: starling.v1.Ping.demand:type_name -> starling.v1.UserDemand
-	63,  // 147: starling.v1.PingReply.archive:type_name -> starling.v1.ArchiveReport
-	155, // 148: starling.v1.PingReply.demand:type_name -> starling.v1.UserDemand
-	68,  // 149: starling.v1.ArchiveReport.ended:type_name -> starling.v1.EndedProcess
-	65,  // 150: starling.v1.ArchiveReport.restores:type_name -> starling.v1.RestoreReport
-	64,  // 151: starling.v1.ArchiveReport.full_backup:type_name -> starling.v1.FullBackupReport
-	68,  // 152: starling.v1.ArchiveMemory.ended:type_name -> starling.v1.EndedProcess
-	72,  // 153: starling.v1.ArchiveMemory.told:type_name -> starling.v1.ArchiveTold
-	71,  // 154: starling.v1.ArchiveBases.bases:type_name -> starling.v1.ArchiveBase
-	73,  // 155: starling.v1.Attest.parts:type_name -> starling.v1.Parts
-	73,  // 156: starling.v1.RaiseFloors.parts:type_name -> starling.v1.Parts
-	73,  // 157: starling.v1.ReadClaims.parts:type_name -> starling.v1.Parts
-	48,  // 158: starling.v1.PullRangeReply.items:type_name -> starling.v1.ComparedItem
-	85,  // 159: starling.v1.ReadMoves.moves:type_name -> starling.v1.RangeMove
-	3,   // 160: starling.v1.Decide.step:type_name -> starling.v1.Decide.Step
-	4,   // 161: starling.v1.DecideReply.kind:type_name -> starling.v1.DecideReply.Kind
-	5,   // 162: starling.v1.ProposeEpochReply.outcome:type_name -> starling.v1.ProposeEpochReply.Outcome
-	92,  // 163: starling.v1.TellMove.disk:type_name -> starling.v1.DiskQuery
-	93,  // 164: starling.v1.DiskQuery.groups:type_name -> starling.v1.BucketSet
-	95,  // 165: starling.v1.DiskReport.groups:type_name -> starling.v1.PartitionSizes
-	156, // 166: starling.v1.TellMoveReply.progress:type_name -> starling.v1.MoveProgress
-	94,  // 167: starling.v1.TellMoveReply.disk:type_name -> starling.v1.DiskReport
-	97,  // 168: starling.v1.TellMoveReply.healing:type_name -> starling.v1.HealingReport
-	100, // 169: starling.v1.HealingReport.dead:type_name -> starling.v1.DeadMember
-	99,  // 170: starling.v1.HealingReport.sick:type_name -> starling.v1.SickNode
-	111, // 171: starling.v1.HealingReport.idle_ms:type_name -> starling.v1.HealingReport.IdleMsEntry
-	112, // 172: starling.v1.HealingReport.waited_ms:type_name -> starling.v1.HealingReport.WaitedMsEntry
-	98,  // 173: starling.v1.HealingReport.former_ws:type_name -> starling.v1.FormerW
-	102, // 174: starling.v1.ReadChanges.next:type_name -> starling.v1.SpoolPosition
-	29,  // 175: starling.v1.ReadChangesReply.items:type_name -> starling.v1.RangeItem
-	102, // 176: starling.v1.ReadChangesReply.next:type_name -> starling.v1.SpoolPosition
-	6,   // 177: starling.v1.Replica.Requests:input_type -> starling.v1.Frame
-	6,   // 178: starling.v1.Replica.Bulk:input_type -> starling.v1.Frame
-	6,   // 179: starling.v1.Replica.Requests:output_type -> starling.v1.Frame
-	6,   // 180: starling.v1.Replica.Bulk:output_type -> starling.v1.Frame
-	179, // [179:181] is the sub-list for method output_type
-	177, // [177:179] is the sub-list for method input_type
-	177, // [177:177] is the sub-list for extension type_name
-	177, // [177:177] is the sub-list for extension extendee
-	0,   // [0:177] is the sub-list for field type_name
+	138, // 102: starling.v1.ReadDigests.conflict:type_name -> starling.v1.ConflictPolicy
+	24,  // 103: starling.v1.RelayStateReply.vote:type_name -> starling.v1.VoteItemReply
+	137, // 104: starling.v1.ReadState.item:type_name -> starling.v1.ItemAddress
+	138, // 105: starling.v1.ReadState.conflict:type_name -> starling.v1.ConflictPolicy
+	137, // 106: starling.v1.VoteItem.item:type_name -> starling.v1.ItemAddress
+	1,   // 107: starling.v1.VoteItem.kind:type_name -> starling.v1.VoteKind
+	23,  // 108: starling.v1.VoteItem.ballot:type_name -> starling.v1.Ballot
+	23,  // 109: starling.v1.VoteItemReply.promised:type_name -> starling.v1.Ballot
+	26,  // 110: starling.v1.ReadRange.skip:type_name -> starling.v1.SkipDead
+	29,  // 111: starling.v1.ReadRangeReply.items:type_name -> starling.v1.RangeItem
+	27,  // 112: starling.v1.ReadRangeReply.spans:type_name -> starling.v1.DeadSpan
+	140, // 113: starling.v1.Forward.put:type_name -> starling.v1.PutRequest
+	141, // 114: starling.v1.Forward.delete:type_name -> starling.v1.DeleteRequest
+	142, // 115: starling.v1.Forward.change:type_name -> starling.v1.ChangeRequest
+	143, // 116: starling.v1.Forward.touch:type_name -> starling.v1.TouchRequest
+	144, // 117: starling.v1.Forward.increment:type_name -> starling.v1.IncrementRequest
+	31,  // 118: starling.v1.Forward.guaranteed:type_name -> starling.v1.GuaranteedForward
+	145, // 119: starling.v1.Forward.transaction_step:type_name -> starling.v1.TransactionStep
+	30,  // 120: starling.v1.GuaranteedForward.write:type_name -> starling.v1.Forward
+	146, // 121: starling.v1.ForwardReply.put:type_name -> starling.v1.PutResponse
+	147, // 122: starling.v1.ForwardReply.delete:type_name -> starling.v1.DeleteResponse
+	148, // 123: starling.v1.ForwardReply.change:type_name -> starling.v1.ChangeResponse
+	149, // 124: starling.v1.ForwardReply.transaction_step:type_name -> starling.v1.TransactionStepReply
+	137, // 125: starling.v1.Handoff.item:type_name -> starling.v1.ItemAddress
+	138, // 126: starling.v1.Handoff.conflict:type_name -> starling.v1.ConflictPolicy
+	137, // 127: starling.v1.OfferState.item:type_name -> starling.v1.ItemAddress
+	138, // 128: starling.v1.OfferState.conflict:type_name -> starling.v1.ConflictPolicy
+	44,  // 129: starling.v1.CompareRanges.ranges:type_name -> starling.v1.ComparedRange
+	42,  // 130: starling.v1.CompareRanges.log:type_name -> starling.v1.CompareLeafLog
+	43,  // 131: starling.v1.CompareRangesReply.log:type_name -> starling.v1.CompareLeafLogReply
+	48,  // 132: starling.v1.CompareItemsReply.items:type_name -> starling.v1.ComparedItem
+	150, // 133: starling.v1.ListHintsReply.hints:type_name -> starling.v1.HintStatus
+	151, // 134: starling.v1.ListHintsReply.lag:type_name -> starling.v1.NodeLag
+	54,  // 135: starling.v1.ListHintsReply.setbacks:type_name -> starling.v1.Setback
+	52,  // 136: starling.v1.ListHintsReply.usage:type_name -> starling.v1.BucketUsage
+	152, // 137: starling.v1.ListHintsReply.troubles:type_name -> starling.v1.NodeTroubles
+	153, // 138: starling.v1.ListHintsReply.security:type_name -> starling.v1.NodeSecurity
+	51,  // 139: starling.v1.ListHintsReply.delivery:type_name -> starling.v1.DeliveryReport
+	99,  // 140: starling.v1.ListHintsReply.sick:type_name -> starling.v1.SickNode
+	53,  // 141: starling.v1.BucketUsage.by_partition:type_name -> starling.v1.PartitionUsage
+	73,  // 142: starling.v1.Setback.parts:type_name -> starling.v1.Parts
+	154, // 143: starling.v1.PushState.entry:type_name -> starling.v1.BucketEntry
+	154, // 144: starling.v1.PushStateReply.entry:type_name -> starling.v1.BucketEntry
+	2,   // 145: starling.v1.Propose.step:type_name -> starling.v1.Propose.Step
+	63,  // 146: starling.v1.Ping.archive:type_name -> starling.v1.ArchiveReport
+	155, // 147: starling.v1.Ping.demand:type_name -> starling.v1.UserDemand
+	63,  // 148: starling.v1.PingReply.archive:type_name -> starling.v1.ArchiveReport
+	155, // 149: starling.v1.PingReply.demand:type_name -> starling.v1.UserDemand
+	68,  // 150: starling.v1.ArchiveReport.ended:type_name -> starling.v1.EndedProcess
+	65,  // 151: starling.v1.ArchiveReport.restores:type_name -> starling.v1.RestoreReport
+	64,  // 152: starling.v1.ArchiveReport.full_backup:type_name -> starling.v1.FullBackupReport
+	68,  // 153: starling.v1.ArchiveMemory.ended:type_name -> starling.v1.EndedProcess
+	72,  // 154: starling.v1.ArchiveMemory.told:type_name -> starling.v1.ArchiveTold
+	71,  // 155: starling.v1.ArchiveBases.bases:type_name -> starling.v1.ArchiveBase
+	73,  // 156: starling.v1.Attest.parts:type_name -> starling.v1.Parts
+	73,  // 157: starling.v1.RaiseFloors.parts:type_name -> starling.v1.Parts
+	73,  // 158: starling.v1.ReadClaims.parts:type_name -> starling.v1.Parts
+	48,  // 159: starling.v1.PullRangeReply.items:type_name -> starling.v1.ComparedItem
+	85,  // 160: starling.v1.ReadMoves.moves:type_name -> starling.v1.RangeMove
+	3,   // 161: starling.v1.Decide.step:type_name -> starling.v1.Decide.Step
+	4,   // 162: starling.v1.DecideReply.kind:type_name -> starling.v1.DecideReply.Kind
+	5,   // 163: starling.v1.ProposeEpochReply.outcome:type_name -> starling.v1.ProposeEpochReply.Outcome
+	92,  // 164: starling.v1.TellMove.disk:type_name -> starling.v1.DiskQuery
+	93,  // 165: starling.v1.DiskQuery.groups:type_name -> starling.v1.BucketSet
+	95,  // 166: starling.v1.DiskReport.groups:type_name -> starling.v1.PartitionSizes
+	156, // 167: starling.v1.TellMoveReply.progress:type_name -> starling.v1.MoveProgress
+	94,  // 168: starling.v1.TellMoveReply.disk:type_name -> starling.v1.DiskReport
+	97,  // 169: starling.v1.TellMoveReply.healing:type_name -> starling.v1.HealingReport
+	100, // 170: starling.v1.HealingReport.dead:type_name -> starling.v1.DeadMember
+	99,  // 171: starling.v1.HealingReport.sick:type_name -> starling.v1.SickNode
+	111, // 172: starling.v1.HealingReport.idle_ms:type_name -> starling.v1.HealingReport.IdleMsEntry
+	112, // 173: starling.v1.HealingReport.waited_ms:type_name -> starling.v1.HealingReport.WaitedMsEntry
+	98,  // 174: starling.v1.HealingReport.former_ws:type_name -> starling.v1.FormerW
+	102, // 175: starling.v1.ReadChanges.next:type_name -> starling.v1.SpoolPosition
+	29,  // 176: starling.v1.ReadChangesReply.items:type_name -> starling.v1.RangeItem
+	102, // 177: starling.v1.ReadChangesReply.next:type_name -> starling.v1.SpoolPosition
+	6,   // 178: starling.v1.Replica.Requests:input_type -> starling.v1.Frame
+	6,   // 179: starling.v1.Replica.Bulk:input_type -> starling.v1.Frame
+	6,   // 180: starling.v1.Replica.Requests:output_type -> starling.v1.Frame
+	6,   // 181: starling.v1.Replica.Bulk:output_type -> starling.v1.Frame
+	180, // [180:182] is the sub-list for method output_type
+	178, // [178:180] is the sub-list for method input_type
+	178, // [178:178] is the sub-list for extension type_name
+	178, // [178:178] is the sub-list for extension extendee
+	0,   // [0:178] is the sub-list for field type_name
 }
 
 func init() { file_starling_peer_replica_proto_init() }

@@ -384,7 +384,7 @@ func (g *Gate) enterDataRequest(
 		cancel()
 		userSlot.Release()
 		release(err)
-		if isTraffic && kind == inflight.ShortRequest && (call == nil || !call.requestedMemoryQuota.Load()) {
+		if isTraffic && kind == inflight.ShortRequest && (call == nil || !call.hasWaited.Load()) {
 			// Only admitted requests are sampled: an immediate rejection says nothing about
 			// latency.
 			g.opts.Traffic.ObserveLatency(g.opts.Now().Sub(start))

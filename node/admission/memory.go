@@ -59,9 +59,9 @@ type Call struct {
 	// early if the request turns out to be large, because the limiter measures how long permits are
 	// held, and would mistake a wait for memory for overload.
 	limiterPermit *adaptive.Permit
-	// requestedMemoryQuota is set once the request has asked to wait for a memory quota. Its
-	// latency is then not reported to Options.Latency, which tracks only small requests.
-	requestedMemoryQuota atomic.Bool
+	// hasWaited is set once the request has asked to wait for a memory quota, or its success has been
+	// withheld. Its latency is then not reported to Options.Traffic, which takes it for the node's load.
+	hasWaited atomic.Bool
 	// RejectLargeReads makes a read of a large item fail instead of waiting for memory. It is set
 	// for reads on a KV.Session stream, where a large reply would delay the other calls that share
 	// the stream.
@@ -163,8 +163,7 @@ func (g *Gate) ReserveMemory(ctx context.Context, size int) error {
 	case c.RejectLargeReads || ctx.Value(rejectLargeReadsKey{}) != nil:
 		return TooLargeForSessionError(size)
 	}
-	c.requestedMemoryQuota.Store(true)
-	ReleaseAdaptivePermit(ctx)
+	BeginWait(ctx)
 	return g.waitForQuota(ctx, c, &c.MemoryQuota, g.opts.MemoryPool, quotaBytes(size))
 }
 

@@ -167,6 +167,14 @@ func ReleaseAdaptivePermit(ctx context.Context) {
 	apiPermit(ctx).abandon()
 }
 
+// BeginWait is like ReleaseAdaptivePermit, and also keeps the request's latency from throttling background work.
+func BeginWait(ctx context.Context) {
+	if c := ClientCallFromContext(ctx); c != nil {
+		c.hasWaited.Store(true)
+	}
+	ReleaseAdaptivePermit(ctx)
+}
+
 func (p *APIPermit) abandon() {
 	if p != nil {
 		p.permit.Swap(nil).Release(adaptive.Failed)

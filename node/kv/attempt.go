@@ -2,25 +2,34 @@ package kv
 
 import (
 	"cmp"
-	"context"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/peerpb"
+	"github.com/starling-db/starling/internal/protocol/sessiontoken"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
+// These ages decide only whether an undeclared attempt marks its request ID, which keeps a copy of the write from
+// reappearing as a sibling. What keeps it from undoing a later write is its causal.Proof.
 const (
-	// maxFreshIDAge is the age up to which a request ID counts as a first attempt if the client does not say.
-	// It is below the shortest timeout of the Go client.
+	// maxFreshIDAge is the age up to which a request ID counts as new. It is below the shortest timeout of the Go client.
 	maxFreshIDAge = 50 * time.Millisecond
-	// maxFreshBatchAge is the equivalent for a batch, which takes longer to build and send, except under
-	// last-write-wins. It also limits the time for which a declared first attempt is assumed to be the only one.
+	// maxFreshBatchAge is the equivalent for a batch, which takes longer to build and send.
 	maxFreshBatchAge = time.Second
 )
+
+// origin says how a write has reached this node.
+type origin struct {
+	session *sessiontoken.Token // nil unless the write has session guarantees
+	inBatch bool
+	// generatedID is set if the client has sent no request ID.
+	generatedID bool
+}
 
 // checkAttempt validates the attempt field of a client's write. It returns the value to use.
 func checkAttempt(attempt pb.Attempt, requestID []byte) (pb.Attempt, error) {
@@ -35,94 +44,84 @@ func checkAttempt(attempt pb.Attempt, requestID []byte) (pb.Attempt, error) {
 	return pb.Attempt_ATTEMPT_FIRST, nil // this node generates the ID
 }
 
-// attemptInBatch returns the attempt field for an item of a batch that arrived at the given time.
-func attemptInBatch(policy causal.Policy, attempt pb.Attempt, requestID []byte, arrival time.Time) pb.Attempt {
-	// Under last-write-wins, a late first attempt is refused unless a majority of the owners answers, and its client
-	// must send a new request ID. Only a client that declares its attempts knows that this is safe.
-	if policy != causal.LastWriteWins && attempt == pb.Attempt_ATTEMPT_UNSPECIFIED && len(requestID) > 0 {
-		if id, err := causal.ParseRequestID(requestID); err == nil && idAge(id, arrival) <= maxFreshBatchAge {
-			return pb.Attempt_ATTEMPT_FIRST
-		}
+// checkExpiry rejects a promise that outlasts every request ID, which is probably in the wrong unit.
+func (s *Service) checkExpiry(expiresMillis int64) error {
+	if expiresMillis == 0 {
+		return nil
 	}
-	return attempt
-}
-
-func idAge(id causal.RequestID, now time.Time) time.Duration {
-	return now.Sub(time.UnixMilli(id.Millis()))
-}
-
-// classifyAttempt decides whether w needs a lookup of its request ID, now or after a delay.
-func (s *Service) classifyAttempt(ctx context.Context, policy causal.Policy, w *causal.Write, attempt pb.Attempt) {
 	now := s.clock.WallTime()
-	age := idAge(w.RequestID, now)
+	if expiresMillis < 0 || expiresMillis > now.Add(causal.RetryWindow+s.clock.MaxOffset()).UnixMilli() {
+		return invalidArgument("invalid expiry of the promise: got %d, want a Unix time in milliseconds that is at most "+
+			"%v after the node's time, %d", expiresMillis, causal.RetryWindow, now.UnixMilli())
+	}
+	return nil
+}
+
+// classifyAttempt decides whether w marks its request ID, and how it proves that its call is still open.
+func (s *Service) classifyAttempt(w *write, attempt pb.Attempt, from origin) {
+	id, expires := w.Write.RequestID, w.options.GetExpiresMs()
+	w.inBatch = from.inBatch
+	w.Write.Proof = causal.Proof{
+		Effect: s.effectOf(w), Promise: promiseOf(w, attempt, from), ExpiresMillis: cmp.Or(expires, id.DefaultExpiry()),
+	}
+	freshAge := maxFreshIDAge
+	if from.inBatch {
+		freshAge = maxFreshBatchAge
+	}
+	if attempt == pb.Attempt_ATTEMPT_RETRY {
+		w.Write.Attempt = causal.DeclaredRetry
+	} else if attempt == pb.Attempt_ATTEMPT_UNSPECIFIED && w.Policy.UsesMarks() && !w.TTLUpdate.IsTouch() &&
+		s.clock.WallTime().UnixMilli()-id.Millis() > freshAge.Milliseconds() {
+		w.Write.Attempt = causal.SuspectedRetry
+	}
+}
+
+// effectOf returns the part of w that its coordinator must prove. See also resolveWildcardContext.
+func (s *Service) effectOf(w *write) causal.Effect {
 	switch {
+	case w.TTLUpdate.IsTouch() && !s.membersProveAttempts():
+		return causal.ReadEffect // see proveRead
+	case w.TTLUpdate.IsTouch(), w.Policy == causal.LastWriteWins, w.Policy == causal.AddWins && !w.Write.Tombstone:
+		return causal.TimestampEffect
+	case w.TTLUpdate != nil, w.Policy == causal.Counter:
+		return causal.ReadEffect
+	}
+	return causal.NoEffect
+}
+
+// membersProveAttempts reports whether every node checks promises, and logs touches for lookups.
+func (s *Service) membersProveAttempts() bool {
+	return s.clusterMetadata.Snapshot().MembersSupport(metadata.ProofsFeatureLevel)
+}
+
+func promiseOf(w *write, attempt pb.Attempt, from origin) causal.Promise {
+	hasExpiry := w.options.GetExpiresMs() != 0
+	switch {
+	case from.generatedID && hasExpiry:
+		return causal.OnlyPromised
+	case from.generatedID:
+		return causal.OwnPromise
+	case hasExpiry, attempt == pb.Attempt_ATTEMPT_FIRST:
+		return causal.Promised
 	case attempt == pb.Attempt_ATTEMPT_RETRY:
-		w.Attempt = causal.DeclaredRetry
-	case attempt != pb.Attempt_ATTEMPT_FIRST && age > maxFreshIDAge:
-		w.Attempt = causal.SuspectedRetry
-	case policy == causal.LastWriteWins:
-		// Even a first attempt would overwrite newer writes if its retry had overtaken it. The client sends that
-		// when its timeout ends, which the deadline does not show if the request has waited in a socket.
-		patience := maxFreshIDAge
-		if deadline, ok := ctx.Deadline(); ok && attempt == pb.Attempt_ATTEMPT_FIRST {
-			patience = min(max(time.Until(deadline), patience), maxFreshBatchAge)
-		}
-		until := now.Add(patience - max(age, 0)).UnixMilli()
-		if attempt == pb.Attempt_ATTEMPT_FIRST {
-			w.TimeoutMillis = until
-		}
-		// If the ID predates this node's last start, pause or reconnection to a peer, the node may have
-		// missed a retry and the writes that followed it. Even a declared first attempt then needs a
-		// lookup.
-		if age > s.cluster.SinceOutage() || w.Context.HasRequestID(w.RequestID) {
-			w.Attempt = causal.SuspectedRetry
-		} else {
-			w.UnseenUntilMillis = until
-		}
+		return causal.Unpromised
+	case ring.IsLocal(w.W), isWeakerLevel(w.W, ring.Majority, w.N):
+		// A lookup would need all owners, or another datacenter, which is what these levels decline to wait for.
+		return causal.Promised
 	}
+	return causal.Undeclared
 }
 
-// expiresSoon reports whether w has used up half of the time in which it needs no lookup. One read for a whole
-// batch is then cheaper than a lookup for each item that expires while it waits.
-func expiresSoon(w *causal.Write, now time.Time) bool {
-	return w.UnseenUntilMillis != 0 && time.UnixMilli(w.UnseenUntilMillis).Sub(now) < idAge(w.RequestID, now)
-}
-
-// mayMissOtherAttempt reports whether another attempt of w may have been acknowledged, although a read that has just
-// ended did not find it.
-func (s *Service) mayMissOtherAttempt(w *write, read preRead) bool {
-	// No client has an ID that this node generated.
-	if !w.bucket.Policy.UsesMarks() && w.bucket.Policy != causal.Counter || w.idRetriesLeft > 0 {
-		return false
-	}
-	// A client leaves a slow first attempt open beside its retry, so even that attempt can be the last to read.
-	switch age := idAge(w.Write.RequestID, s.clock.WallTime()); {
-	case w.Write.Attempt == causal.DeclaredRetry:
-		return w.W != ring.EachQuorum && (!w.Strict || ring.IsLocal(w.W) || isWeakerLevel(w.W, ring.Majority, w.bucket.N))
-	case read.hadQuorum:
-		// A shorter limit would add a lookup to the writes of a hot item just when the cluster is slow.
-		return age > maxFreshBatchAge
-	default:
-		// Within the clock offset, the ID's age may only show that the client's clock is slow.
-		return read.took > maxFreshIDAge || age > s.clock.MaxOffset()
-	}
-}
-
-// asRetry returns a copy of a forwarded write that says that it is a retry. Its coordinator then cannot tell that
-// the client's first attempt has timed out, so such a write becomes strict to keep fallbacks out of its lookup.
-func asRetry(m *peerpb.Forward, hasTimedOut bool) *peerpb.Forward {
+// withAttempt returns a copy of a forwarded write that declares a retry, or has an expiry, or both.
+func withAttempt(m *peerpb.Forward, isRetry bool, expiresMillis int64) *peerpb.Forward {
 	m = proto.CloneOf(m) // an earlier attempt may still be reading it
-	adjust := func(o *pb.WriteOptions) *pb.WriteOptions {
-		if hasTimedOut {
-			o = cmp.Or(o, new(pb.WriteOptions))
-			o.Mode = pb.QuorumMode_QUORUM_MODE_STRICT
-		}
-		return o
+	if put := m.GetPut(); put != nil && isRetry {
+		put.Attempt = pb.Attempt_ATTEMPT_RETRY
+	} else if deleted := m.GetDelete(); deleted != nil && isRetry {
+		deleted.Attempt = pb.Attempt_ATTEMPT_RETRY
 	}
-	if put := m.GetPut(); put != nil {
-		put.Attempt, put.Options = pb.Attempt_ATTEMPT_RETRY, adjust(put.Options)
-	} else if deleted := m.GetDelete(); deleted != nil {
-		deleted.Attempt, deleted.Options = pb.Attempt_ATTEMPT_RETRY, adjust(deleted.Options)
+	if expiresMillis != 0 {
+		mutableOptions(m).ExpiresMs = expiresMillis
 	}
 	return m
 }

@@ -1,9 +1,8 @@
 package kv
 
 import (
-	"context"
+	"cmp"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/causal"
@@ -12,86 +11,79 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-func (*ringChangeNode) SinceOutage() time.Duration { return 10 * time.Second }
-
 func (*ringChangeNode) NodeAllowance(ring.NodeID) time.Duration { return 0 }
 
 func TestClassifyAttempt(t *testing.T) {
-	const lww, first, ms = causal.LastWriteWins, pb.Attempt_ATTEMPT_FIRST, time.Millisecond
+	const lww, first, retry, ms = causal.LastWriteWins, pb.Attempt_ATTEMPT_FIRST, pb.Attempt_ATTEMPT_RETRY, time.Millisecond
 	for name, tc := range map[string]struct {
-		policy       causal.Policy
-		says         pb.Attempt
-		age, timeout time.Duration
-		inContext    bool
-		want         causal.Attempt
-		wantPatience time.Duration // from now; zero for no limit
+		policy      causal.Policy
+		says        pb.Attempt
+		from        origin
+		w           int
+		age, expiry time.Duration
+		want        causal.Attempt
+		wantPromise causal.Promise
 	}{
-		"fresh":                   {age: 50 * ms},
-		"old":                     {age: 51 * ms, want: causal.SuspectedRetry},
-		"old first attempt":       {says: first, age: 11 * time.Second},
-		"fresh retry":             {says: pb.Attempt_ATTEMPT_RETRY, want: causal.DeclaredRetry},
-		"lww, fresh":              {policy: lww, age: 10 * ms, timeout: time.Minute, wantPatience: 40 * ms},
-		"lww, ID from the future": {policy: lww, age: -400 * ms, wantPatience: 50 * ms},
-		"lww, first":              {policy: lww, says: first, age: 60 * ms, timeout: 100 * ms, wantPatience: 40 * ms},
-		"lww, first, abandoned":   {policy: lww, says: first, age: 300 * ms, timeout: 100 * ms, wantPatience: -200 * ms},
-		"lww, long timeout":       {policy: lww, says: first, timeout: time.Minute, wantPatience: time.Second},
-		"lww, before an outage":   {policy: lww, says: first, age: 11 * time.Second, want: causal.SuspectedRetry},
-		"lww, in its own context": {policy: lww, inContext: true, want: causal.SuspectedRetry},
+		"fresh":             {age: 50 * ms, wantPromise: causal.Undeclared},
+		"old":               {age: 51 * ms, want: causal.SuspectedRetry, wantPromise: causal.Undeclared},
+		"fresh in a batch":  {age: time.Second, from: origin{inBatch: true}, wantPromise: causal.Undeclared},
+		"old without marks": {age: 51 * ms, policy: lww, wantPromise: causal.Undeclared},
+		"old first attempt": {says: first, age: 11 * time.Second, wantPromise: causal.Promised},
+		"retry":             {says: retry, want: causal.DeclaredRetry, wantPromise: causal.Unpromised},
+		"retry with expiry": {says: retry, expiry: time.Second, want: causal.DeclaredRetry, wantPromise: causal.Promised},
+		"only an expiry":    {expiry: time.Second, wantPromise: causal.Promised},
+		"one owner":         {w: 1, wantPromise: causal.Promised},
+		"local quorum":      {w: ring.LocalQuorum, wantPromise: causal.Promised},
+		"retry at one":      {says: retry, w: 1, want: causal.DeclaredRetry, wantPromise: causal.Unpromised},
+		"no ID":             {says: first, from: origin{generatedID: true}, wantPromise: causal.OwnPromise},
+		"expiry without ID": {says: first, from: origin{generatedID: true}, expiry: time.Second, wantPromise: causal.OnlyPromised},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			s := &Service{cluster: new(ringChangeNode), clock: causal.NewClock(time.Now, time.Second, 0)}
-			w := causal.Write{RequestID: causal.RequestID{}.WithMillis(time.Now().Add(-tc.age).UnixMilli())}
-			if tc.inContext {
-				w.Context = causal.NewPast(nil, []causal.RequestID{w.RequestID})
+		testLateWrite(t, func(t *testing.T, c *lateWriteCluster) {
+			w := newLateWrite(tc.policy, causal.FirstAttempt, tc.age)
+			w.W = cmp.Or(tc.w, w.W)
+			wantExpiry := time.Now().Add(500*ms - tc.age).UnixMilli()
+			if tc.expiry != 0 {
+				wantExpiry = time.Now().Add(tc.expiry).UnixMilli()
+				w.options = &pb.WriteOptions{ExpiresMs: wantExpiry}
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), tc.timeout)
-			defer cancel()
-			s.classifyAttempt(ctx, tc.policy, &w, tc.says)
-			if w.Attempt != tc.want {
-				t.Errorf("%s: got attempt %d, want %d", name, w.Attempt, tc.want)
-			}
-			var patience time.Duration
-			if w.UnseenUntilMillis != 0 {
-				patience = time.Until(time.UnixMilli(w.UnseenUntilMillis))
-			}
-			if patience != tc.wantPatience {
-				t.Errorf("%s: the write needs a lookup in %v, want %v", name, patience, tc.wantPatience)
-			}
-			if hasTimeout := w.TimeoutMillis != 0; hasTimeout != (tc.policy == lww && tc.says == first) ||
-				hasTimeout && w.Attempt == causal.FirstAttempt && w.TimeoutMillis != w.UnseenUntilMillis {
-				t.Errorf("%s: the attempt times out at %d, and needs a lookup at %d", name, w.TimeoutMillis, w.UnseenUntilMillis)
+			c.s.classifyAttempt(w, tc.says, tc.from)
+			if got := w.Write.Proof; w.Write.Attempt != tc.want || got.Promise != tc.wantPromise || got.ExpiresMillis != wantExpiry {
+				t.Errorf("%s: got attempt %d and %+v, want %d, promise %d until %d",
+					name, w.Write.Attempt, got, tc.want, tc.wantPromise, wantExpiry)
 			}
 		})
 	}
 }
 
-// The next coordinator takes a write that is forwarded again for a retry, so it no longer sees that a first attempt has
-// timed out. Only a strict quorum then keeps fallbacks out of the lookup.
-func TestReforwardedWriteIsStrictAfterItsTimeout(t *testing.T) {
-	for timeout, want := range map[time.Duration]pb.QuorumMode{
-		time.Minute: pb.QuorumMode_QUORUM_MODE_UNSPECIFIED, -time.Minute: pb.QuorumMode_QUORUM_MODE_STRICT,
+// A forward keeps the client's promise, although it becomes a retry. The node's own promise is renewed.
+func TestForwardCarriesThePromise(t *testing.T) {
+	const age = 3 * time.Second
+	for name, tc := range map[string]struct {
+		promise      causal.Promise
+		numIDRetries int
+		want         time.Duration // the expiry from now, or 0 for none
+	}{
+		"first attempt": {promise: causal.Promised, want: causal.PromiseLifetime - age},
+		"undeclared":    {promise: causal.Undeclared},
+		"no ID":         {promise: causal.OwnPromise, want: time.Second},
+		"refused twice": {promise: causal.OwnPromise, numIDRetries: 2, want: 4 * time.Second},
 	} {
-		for _, request := range []*peerpb.Forward{
-			{Request: &peerpb.Forward_Put{Put: &pb.PutRequest{Attempt: pb.Attempt_ATTEMPT_FIRST}}},
-			{Request: &peerpb.Forward_Delete{Delete: &pb.DeleteRequest{Attempt: pb.Attempt_ATTEMPT_FIRST}}},
-		} {
-			testLateWrite(t, func(t *testing.T, c *lateWriteCluster) {
-				w := new(write)
-				w.Write.TimeoutMillis = time.Now().Add(timeout).UnixMilli()
-				f := &putForwarder{forwarder: forwarder{c.s}, request: request, write: w}
-				_ = f.Forward(t.Context(), ring.NodeID{2}, time.Second, true) // the reply is of another kind
-				var got interface {
-					GetAttempt() pb.Attempt
-					GetOptions() *pb.WriteOptions
-				} = c.forwarded.GetPut()
-				if request.GetDelete() != nil {
-					got = c.forwarded.GetDelete()
-				}
-				if got.GetAttempt() != pb.Attempt_ATTEMPT_RETRY || got.GetOptions().GetMode() != want {
-					t.Errorf("with a timeout in %v, %v was forwarded; want a retry with %v", timeout, c.forwarded, want)
-				}
-			})
-		}
+		testLateWrite(t, func(t *testing.T, c *lateWriteCluster) {
+			w := newLateWrite(causal.LastWriteWins, causal.FirstAttempt, age)
+			w.numIDRetries = tc.numIDRetries
+			w.Write.Proof = causal.Proof{Effect: causal.TimestampEffect, Promise: tc.promise, ExpiresMillis: w.Write.RequestID.DefaultExpiry()}
+			f := &putForwarder{
+				forwarder: forwarder{c.s}, write: w, request: &peerpb.Forward{Request: &peerpb.Forward_Delete{Delete: new(pb.DeleteRequest)}},
+			}
+			_ = f.Forward(t.Context(), ring.NodeID{2}, time.Second, true) // the reply is of another kind
+			want := int64(0)
+			if tc.want != 0 {
+				want = time.Now().Add(tc.want).UnixMilli()
+			}
+			if got := c.forwarded.GetDelete(); got.GetAttempt() != pb.Attempt_ATTEMPT_RETRY || got.GetOptions().GetExpiresMs() != want {
+				t.Errorf("%s: forwarded %v, want a retry with the expiry %d", name, got, want)
+			}
+		})
 	}
 }
 

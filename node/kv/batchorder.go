@@ -107,7 +107,7 @@ func (b *writeBatch) validateRepeatedPuts(
 		var err error
 		req.RequestId, err = b.s.ensureRequestID(req.GetRequestId())
 		if err == nil {
-			w, err = b.s.parsePut(ctx, req, nil)
+			w, err = b.s.parsePut(ctx, req, origin{inBatch: true})
 		}
 		if err == nil {
 			err = b.s.tables.checkPut(ctx, w)

@@ -3,9 +3,10 @@ package kv
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"slices"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
@@ -16,12 +17,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-const (
-	// unbatchedDeletePageItems is the page size in buckets that need a request for each delete.
-	unbatchedDeletePageItems = 128
-	// cutoffBytes is the size of the cutoff, which precedes the position in a resume token.
-	cutoffBytes = 8
-)
+// unbatchedDeletePageItems is the page size in buckets that need a request for each delete.
+const unbatchedDeletePageItems = 128
 
 // rangeDelete is one step of a range delete. See docs/internals/write-path.md.
 type rangeDelete struct {
@@ -30,10 +27,7 @@ type rangeDelete struct {
 	options     *pb.WriteOptions
 	read        coordinator.PageRequest
 	fingerprint []byte
-	// cutoff is the highest timestamp of a version to delete.
-	cutoff causal.HLC
-	// position is the storage key up to which the range is done, or empty at its start.
-	position []byte
+	rangeProgress
 }
 
 // DeleteRange deletes one page of a range of sort keys. The first call only fixes the cutoff, so that
@@ -47,15 +41,45 @@ func (s *Service) DeleteRange(ctx context.Context, req *pb.DeleteRangeRequest) (
 	if len(req.GetResumeToken()) == 0 {
 		// A node whose clock is ahead may have acknowledged a write with a timestamp in our future.
 		d.cutoff = causal.NewHLC(s.clock.PeekVerified().Millis()+s.clock.MaxOffset().Milliseconds()+1, 0)
-		return &pb.DeleteRangeResponse{ResumeToken: d.token(), WaitMs: uint32(d.timeToCutoff().Milliseconds())}, nil
+		return d.continueLater(), nil
 	}
 	if err := d.resume(req.GetResumeToken()); err != nil {
 		return nil, err
 	}
-	if !d.awaitCutoff(ctx) {
+	switch {
+	case !d.awaitNextStep(ctx):
 		return &pb.DeleteRangeResponse{ResumeToken: d.token()}, nil
+	case d.isDone:
+		return new(pb.DeleteRangeResponse), nil
+	case d.needsExpiringToken() && s.clock.WallTime().UnixMilli() > d.expiresMillis:
+		d.lengthenPromise()
+		return d.continueLater(), nil
 	}
 	return d.deletePage(ctx)
+}
+
+// In last-write-wins and counter buckets, a page that is delayed after its listing could delete a write that follows the
+// call. A lookup cannot rule that out, because another attempt of the page may have spared the item, and so left no
+// request ID in it. The deletes of a page therefore take effect only while a promise holds. If the client makes none, the
+// resume token has the expiry, and the client gets no empty token until that has passed on every clock.
+
+// needsPromise reports whether the bucket's deletes could remove more than the listing has found.
+func (d *rangeDelete) needsPromise() bool {
+	return d.bucket.Policy == causal.LastWriteWins || d.bucket.Policy == causal.Counter
+}
+
+// needsExpiringToken reports whether the resume token must promise in the client's place. Nodes of 0.8 cannot read it.
+func (d *rangeDelete) needsExpiringToken() bool {
+	return d.needsPromise() && d.options.GetExpiresMs() == 0 && d.s.membersProveAttempts()
+}
+
+// continueLater returns a response with the token for the next step.
+func (d *rangeDelete) continueLater() *pb.DeleteRangeResponse {
+	wait := max(0, d.timeToNextStep())
+	if d.needsExpiringToken() && !d.isDone {
+		d.renewPromise(d.s.clock.WallTime().Add(wait))
+	}
+	return &pb.DeleteRangeResponse{ResumeToken: d.token(), WaitMs: uint32(wait.Milliseconds())}
 }
 
 func (s *Service) newRangeDelete(ctx context.Context, req *pb.DeleteRangeRequest) (*rangeDelete, error) {
@@ -105,34 +129,30 @@ func (s *Service) newRangeDelete(ctx context.Context, req *pb.DeleteRangeRequest
 // isEmptyBound reports whether a bound is present but empty, which usually means an unset variable.
 func isEmptyBound(bound []byte) bool { return bound != nil && len(bound) == 0 }
 
-// token returns the resume token, which holds the cutoff and the position. Its checksum covers the bucket
-// ID and the range, so it cannot resume the delete of another range, or of a new bucket with the same name.
-func (d *rangeDelete) token() []byte {
-	return encodePageToken(d.fingerprint, append(binary.BigEndian.AppendUint64(nil, uint64(d.cutoff)), d.position...))
-}
+// token returns the resume token. Its checksum covers the bucket ID and the range, so it cannot resume the delete of
+// another range, or of a new bucket with the same name.
+func (d *rangeDelete) token() []byte { return d.encode(d.fingerprint) }
 
-func (d *rangeDelete) resume(token []byte) error {
-	state, err := decodePageToken(d.fingerprint, token)
-	if err != nil || len(state) < cutoffBytes {
-		return errInvalidPageToken
-	}
-	d.cutoff = causal.HLC(binary.BigEndian.Uint64(state))
-	d.position = state[cutoffBytes:]
-	if len(d.position) == 0 {
-		return nil
+func (d *rangeDelete) resume(token []byte) (err error) {
+	if d.rangeProgress, err = decodeRangeProgress(d.fingerprint, token); err != nil || len(d.position) == 0 {
+		return err
 	}
 	return resumeWithinBounds(&d.read, d.position)
 }
 
-// timeToCutoff returns the time until every node's clock has passed the cutoff. Nothing is deleted
-// earlier, so that any write that follows a deletion is spared.
-func (d *rangeDelete) timeToCutoff() time.Duration {
-	return d.cutoff.Time().Add(d.s.clock.MaxOffset() + time.Millisecond).Sub(d.s.clock.WallTime())
+// timeToNextStep returns the time until every node's clock has passed the cutoff. Nothing is deleted earlier, so that
+// any write that follows a deletion is spared. After the last page, the clocks must pass the last token's expiry instead.
+func (d *rangeDelete) timeToNextStep() time.Duration {
+	at := d.cutoff.Time()
+	if d.isDone {
+		at = time.UnixMilli(d.expiresMillis)
+	}
+	return at.Add(d.s.clock.MaxOffset() + time.Millisecond).Sub(d.s.clock.WallTime())
 }
 
-// awaitCutoff waits for timeToCutoff. It returns false if that takes over half of the request's time.
-func (d *rangeDelete) awaitCutoff(ctx context.Context) bool {
-	wait := d.timeToCutoff()
+// awaitNextStep waits for timeToNextStep. It returns false if that takes over half of the request's time.
+func (d *rangeDelete) awaitNextStep(ctx context.Context) bool {
+	wait := d.timeToNextStep()
 	if wait <= 0 {
 		return true
 	}
@@ -154,41 +174,63 @@ func (d *rangeDelete) deletePage(ctx context.Context) (*pb.DeleteRangeResponse, 
 	if err != nil {
 		return nil, err
 	}
-	outcomes, err := d.s.deleteBatch(ctx, batch)
+	outcomes, settle, err := d.s.deleteBatch(ctx, batch)
 	if err != nil {
 		return nil, err
 	}
+	numDeleted, numChanged, newest, failure := countDeletes(outcomes)
+	switch {
+	case failure == nil:
+		d.position, d.isDone = page.LastKey, page.Done
+	case d.needsExpiringToken() && rpcerr.From(failure).IsUnproven():
+		d.lengthenPromise()
+	case numDeleted == 0:
+		return nil, failure
+	}
 	resp := new(pb.DeleteRangeResponse)
-	var failure error
+	if !d.isDone || d.expiresMillis != 0 {
+		resp = d.continueLater()
+	}
+	if resp.Deleted, resp.Hlc = numDeleted, newest; failure == nil {
+		resp.Spared = numSpared + numChanged
+	}
+	if d.options.GetExpiresMs() != 0 && d.needsPromise() {
+		// The client must outwait its other attempts even if this one had nothing to delete. It does not know that a
+		// delete of this attempt may be outstanding too.
+		outstanding := int64(0)
+		if failure != nil && mayHaveApplied(failure) {
+			outstanding = d.options.GetExpiresMs()
+		}
+		if resp.Settle, _ = d.s.settleAfter(outstanding); settle.GetTimeMs() > resp.Settle.TimeMs {
+			resp.Settle = settle
+		}
+		settle = resp.Settle
+	}
+	return resp, d.s.withhold(ctx, settle, nil)
+}
+
+// countDeletes sums up the outcomes of a page. numChanged counts the linearizable items that have changed since the
+// listing, and newest is the highest timestamp. An unknown outcome takes precedence over other failures.
+func countDeletes(outcomes []writeOutcome) (numDeleted, numChanged, newest uint64, failure error) {
 	for _, o := range outcomes {
 		switch err := o.err; {
 		case err == nil:
-			resp.Deleted++
-			resp.Hlc = max(resp.Hlc, o.response.GetDot().GetHlc())
+			numDeleted++
+			newest = max(newest, o.response.GetDot().GetHlc())
 		case rpcerr.From(err).Reason == pb.Reason_REASON_PRECONDITION_FAILED:
-			numSpared++ // a linearizable item has changed since the read
-		case rpcerr.From(err).Reason == pb.Reason_REASON_OUTCOME_UNKNOWN:
+			numChanged++
+		case mayHaveApplied(err):
 			failure = err
 		default:
 			failure = cmp.Or(failure, err)
 		}
 	}
-	switch {
-	case failure == nil:
-		resp.Spared = numSpared
-		d.position = page.LastKey
-	case resp.Deleted == 0:
-		return nil, failure
-	}
-	if failure != nil || !page.Done {
-		resp.ResumeToken = d.token()
-	}
-	return resp, nil
+	return numDeleted, numChanged, newest, failure
 }
 
 // planDeletes returns the deletes for a page, and the number of its items that have a later write.
 func (d *rangeDelete) planDeletes(page *coordinator.Page) (batch *pb.BatchDeleteRequest, numSpared uint64, _ error) {
-	batch = &pb.BatchDeleteRequest{Bucket: d.bucket.Name, Options: d.options}
+	batch = &pb.BatchDeleteRequest{Bucket: d.bucket.Name, Options: d.pageOptions()}
 	for _, item := range page.Items {
 		old, hasLater := versionsUpTo(d.bucket.Policy, item.State, d.cutoff)
 		if hasLater {
@@ -208,6 +250,18 @@ func (d *rangeDelete) planDeletes(page *coordinator.Page) (batch *pb.BatchDelete
 		batch.Items = append(batch.Items, request)
 	}
 	return batch, numSpared, nil
+}
+
+// pageOptions returns the options of a page's deletes. They have no request IDs, so an expiry makes them
+// causal.OnlyPromised.
+func (d *rangeDelete) pageOptions() *pb.WriteOptions {
+	o := cmp.Or(proto.CloneOf(d.options), new(pb.WriteOptions))
+	if d.needsExpiringToken() {
+		o.ExpiresMs = d.expiresMillis
+	} else if !d.needsPromise() {
+		o.ExpiresMs = 0
+	}
+	return o
 }
 
 // versionsUpTo returns the part of a state to delete, and whether the state has a value from after the

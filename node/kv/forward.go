@@ -66,6 +66,8 @@ type putForwarder struct {
 	write    *write          // the parsed request
 	explain  bool            // the client requested the coordinator's trace
 	response *pb.PutResponse // set when Forward succeeds
+	// lostExpiry is the latest expiry of the forwards that may still fix their effect, or 0.
+	lostExpiry int64
 
 	sessionToken *sessiontoken.Token // nil without session guarantees; updated when Forward succeeds
 	open         *openForwards       // nil if an attempt ends at its timeout
@@ -76,12 +78,12 @@ func (f *putForwarder) Forward(ctx context.Context, to ring.NodeID, timeout time
 	if f.open != nil && timeout > 0 {
 		return f.open.forward(ctx, f, to, timeout)
 	}
-	request := withExplainIfTraced(ctx, f.request)
-	if isRetry {
-		request = asRetry(request, f.write.Write.HasTimedOut(f.s.clock.WallTime().UnixMilli()))
-	}
+	request, expires := f.nextAttempt(withExplainIfTraced(ctx, f.request), to, timeout, isRetry)
 	reply, err := f.forwardWithToken(ctx, to, request, timeout, f.sessionToken)
 	if err != nil {
+		if f.Classify(err).MayHaveApplied {
+			f.lostExpiry = max(f.lostExpiry, expires)
+		}
 		return err
 	}
 	switch r := reply.GetResponse().(type) {
@@ -100,6 +102,29 @@ func (f *putForwarder) Forward(ctx context.Context, to ring.NodeID, timeout time
 		}
 	}
 	return nil
+}
+
+// nextAttempt returns the request of a forward, and its expiry. That is 0 if its effect is fixed already.
+func (f *putForwarder) nextAttempt(
+	m *peerpb.Forward, to ring.NodeID, timeout time.Duration, isRetry bool,
+) (_ *peerpb.Forward, expiresMillis int64) {
+	w, promised := f.write, int64(0)
+	isRetry = isRetry || w.Write.Attempt == causal.DeclaredRetry
+	if proof := &w.Write.Proof; proof.Effect == causal.TimestampEffect || w.PreRead != nil {
+		switch expiresMillis = proof.ExpiresMillis; {
+		case proof.Promise == causal.OwnPromise:
+			// This node does the waiting, so it renews the promise, and doubles it after each refusal.
+			lifetime := max(timeout, causal.PromiseLifetime) << w.numIDRetries
+			expiresMillis = f.s.clock.WallTime().Add(min(lifetime+f.s.forwardAllowance(to, m), causal.RetryWindow)).UnixMilli()
+			promised = expiresMillis
+		case proof.Promise == causal.Promised && isRetry: // the promise that ATTEMPT_FIRST implied still holds
+			promised = expiresMillis
+		}
+	}
+	if isRetry || promised != 0 {
+		m = withAttempt(m, isRetry, promised)
+	}
+	return m, expiresMillis
 }
 
 // sealContext adds write.unsealedContext to the request. Only the first attempt modifies the request,
@@ -123,20 +148,25 @@ func withExplainIfTraced(ctx context.Context, m *peerpb.Forward) *peerpb.Forward
 		return m
 	}
 	m = proto.CloneOf(m)
-	if put := m.GetPut(); put != nil {
-		put.Options = cmp.Or(put.Options, &pb.WriteOptions{})
-		put.Options.Explain = true
-	} else if deleted := m.GetDelete(); deleted != nil {
-		deleted.Options = cmp.Or(deleted.Options, &pb.WriteOptions{})
-		deleted.Options.Explain = true
-	} else if touch := m.GetTouch(); touch != nil {
-		touch.Options = cmp.Or(touch.Options, &pb.WriteOptions{})
-		touch.Options.Explain = true
-	} else if increment := m.GetIncrement(); increment != nil {
-		increment.Options = cmp.Or(increment.Options, &pb.WriteOptions{})
-		increment.Options.Explain = true
-	}
+	mutableOptions(m).Explain = true
 	return m
+}
+
+// mutableOptions returns the options of a forwarded put, delete, touch or increment. It creates them if they are unset.
+func mutableOptions(m *peerpb.Forward) *pb.WriteOptions {
+	var o **pb.WriteOptions
+	switch r := m.GetRequest().(type) {
+	case *peerpb.Forward_Put:
+		o = &r.Put.Options
+	case *peerpb.Forward_Delete:
+		o = &r.Delete.Options
+	case *peerpb.Forward_Touch:
+		o = &r.Touch.Options
+	default:
+		o = &m.GetIncrement().Options
+	}
+	*o = cmp.Or(*o, new(pb.WriteOptions))
+	return *o
 }
 
 // conditionalWriteForwarder implements coordinator.Forwarder for a conditional write.
@@ -249,6 +279,7 @@ func (s *Service) coordinateWithToken(
 			s.gate.ReportIfSlowOrTraced(call, "put", m.GetPut(), start, err)
 		}
 	}()
+	from := origin{session: session, inBatch: m.GetInBatch(), generatedID: m.GetOnlyPromised()}
 	switch req := m.GetRequest().(type) {
 	case *peerpb.Forward_Change:
 		// The sender has checked the access to a stream log.
@@ -268,11 +299,11 @@ func (s *Service) coordinateWithToken(
 		})
 		return &peerpb.ForwardReply{Response: &peerpb.ForwardReply_Change{Change: resp}}, err
 	case *peerpb.Forward_Put:
-		w, err = s.parsePut(ctx, req.Put, session)
+		w, err = s.parsePut(ctx, req.Put, from)
 	case *peerpb.Forward_Delete:
-		w, err = s.parseDelete(ctx, req.Delete, session)
+		w, err = s.parseDelete(ctx, req.Delete, from)
 	case *peerpb.Forward_Touch:
-		w, err = s.parseTouch(ctx, req.Touch, session)
+		w, err = s.parseTouch(ctx, req.Touch, from)
 	case *peerpb.Forward_Increment:
 		w, err = s.parseForwardedIncrement(ctx, m, session)
 	default:

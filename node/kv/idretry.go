@@ -18,9 +18,9 @@ const maxRetriesWithNewID = 5
 // with a new request id. It is used only if this node generated the id.
 //
 // An item remembers a limited number of request ids to detect duplicates. If it is written
-// frequently through several coordinators, even a first attempt can be rejected as too old. The
-// retry is safe: had there been another attempt with the same id, the error would have been
-// OUTCOME_UNKNOWN.
+// frequently through several coordinators, even a first attempt can be rejected as too old. So can
+// a forward that has outlasted its promise. The retry is safe: had there been another attempt with the
+// same id, the error would have been OUTCOME_UNKNOWN.
 func (s *Service) withNewIDRetry(
 	ctx context.Context, w *write, forward *peerpb.Forward, done func(*pb.PutResponse, error),
 ) func(*pb.PutResponse, error) {
@@ -35,10 +35,13 @@ func (s *Service) withNewIDRetry(
 			return
 		}
 		next, forward := *w, proto.CloneOf(forward)
-		next.Write.RequestID, next.idRetriesLeft = causal.RequestID(id), w.idRetriesLeft-1
-		if w.Write.Tombstone {
+		next.Write.RequestID, next.numIDRetries = causal.RequestID(id), w.numIDRetries+1
+		switch {
+		case w.Write.Tombstone:
 			forward.GetDelete().RequestId = id
-		} else {
+		case w.TTLUpdate.IsTouch():
+			forward.GetTouch().RequestId = id
+		default:
 			forward.GetPut().RequestId = id
 		}
 		s.workers.Go(func() { s.submitWrite(ctx, &next, forward, done) })

@@ -3,7 +3,6 @@ package kv
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/starling-db/starling/causal"
@@ -12,33 +11,23 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// preRead is the result of readBeforeWrite.
-type preRead struct {
-	coordinator.GetResult
-	took      time.Duration
-	hadQuorum bool // a majority of the owners answered, or a local quorum for a write at a local level
-}
-
 // readBeforeWrite reads an item's current versions, for a write that must replace them but has no
 // causal context. It reads at quorum, so that it finds the versions even if the bucket's read
 // consistency level (R) is lower. If no quorum answers, it reads at the R of the request or the
 // bucket, so that the write is as available as a get followed by a put.
-func (s *Service) readBeforeWrite(ctx context.Context, w *write, o *pb.WriteOptions) (preRead, error) {
-	began := time.Now()
-	read := func(ctx context.Context, r int) (preRead, error) {
+func (s *Service) readBeforeWrite(ctx context.Context, w *write) (causal.State, error) {
+	read := func(ctx context.Context, r int) (causal.State, error) {
 		got, err := s.coordinator.PreReadWithToken(ctx, coordinator.GetRequest{
 			Item: w.Item, Group: w.bucket.ReplicationGroup, R: r, Policy: w.bucket.Policy,
 			Strict: w.Strict, Sync: w.Sync, Accepts: w.acceptedPreReads(),
 		}, w.SessionToken)
 		s.explainer.recordTrace(ctx, got.Trace, false)
 		recordItemRead(ctx, got.State)
-		isLocalQuorum := ring.IsLocal(w.W) && !isWeakerLevel(r, ring.LocalQuorum, w.bucket.N)
-		hadQuorum := got.Fallbacks == 0 && (isLocalQuorum || got.Received > w.bucket.N/2)
-		return preRead{got, time.Since(began), hadQuorum}, err
+		return got.State, err
 	}
-	levels, err := s.preReadLevels(w, o)
+	levels, err := s.preReadLevels(w, w.options)
 	if err != nil {
-		return preRead{}, err
+		return causal.State{}, err
 	}
 	if len(levels) == 1 {
 		return read(ctx, levels[0])
@@ -68,37 +57,41 @@ func (w *write) acceptedPreReads() coordinator.StaleResults {
 	return coordinator.AnyStaleResult
 }
 
-// versionsToReplace returns the part of a read's result that w, a write without a context, may replace. That is
-// all of it, unless another attempt was acknowledged before some of those writes began.
-func (s *Service) versionsToReplace(ctx context.Context, w *write, got preRead) (causal.State, error) {
-	id, state := w.Write.RequestID, got.State
-	if _, known := state.FindRequest(id); known || !s.mayMissOtherAttempt(w, got) {
-		return state, nil
+// readNeedsLookup reports whether w, which has just read state, must make a lookup before it relies on that read.
+func (s *Service) readNeedsLookup(w *write, state causal.State) bool {
+	if w.Write.Proof.Holds(s.clock.WallTime()) {
+		return false
 	}
-	// Request IDs come from the clocks of different clients, so their order means nothing within the clock offset.
-	requestedBy := func(d time.Duration) causal.State {
-		return state.RequestedBy(id.WithMillis(max(0, id.Millis()+d.Milliseconds())))
+	if _, isDuplicate := state.FindRequest(w.Write.RequestID); isDuplicate ||
+		w.Write.Counter != nil && state.HasTally(w.Write.Counter.Tally) {
+		return false
 	}
-	earlier, notLater := requestedBy(-s.clock.MaxOffset()), requestedBy(s.clock.MaxOffset())
-	if w.Write.Attempt != causal.DeclaredRetry {
-		// There is probably no other attempt, so the write must replace what its own client has just written. If
-		// that client's clock is slow, any of the other versions may precede the write too.
-		earlier, notLater = requestedBy(0), state
-	} else if got.hadQuorum {
-		earlier = requestedBy(0) // a quorum of the owners has seen no attempt either
+	if w.Write.Proof.Promise == causal.OnlyPromised || w.Write.Counter != nil && w.Write.ReplacesCounterBase(state) {
+		return true // the ID does not date the call, or the write also wins by its time over what it has not read
 	}
-	if len(earlier.Versions) == len(state.Versions) {
-		return state, nil
+	// A node accepts an ID that is one clock offset ahead of its clock, and another node can be one more behind. No write
+	// that began after this call has returned is older than that.
+	return state.ChangedSince(w.Write.RequestID.Millis() - 2*s.clock.MaxOffset().Milliseconds())
+}
+
+// proveRead proves that w's call was still open after the read that returned state. If it finds another attempt of w
+// instead, it adds the state of a replica that has received that attempt.
+func (s *Service) proveRead(ctx context.Context, w *write, state causal.State) (_ causal.State, found bool, _ error) {
+	if w.TTLUpdate.IsTouch() {
+		// Nodes of 0.8 keep no record of a touch, so a change of the item is the only sign that its call may have returned.
+		if !w.Write.Proof.Holds(s.clock.WallTime()) && state.ChangedSince(w.Write.RequestID.Millis()+1) {
+			return state, false, coordinator.ErrUnproven
+		}
+		return state, false, nil
 	}
-	ambiguous := causal.State{Versions: notLater.Versions[len(earlier.Versions):]}
-	switch found := s.coordinator.LookUpEverywhere(ctx, &w.PutRequest); {
-	case found == causal.LookupUnseen:
-		return state, nil
-	case found == causal.LookupInconclusive && w.Write.Tombstone && ambiguous.LiveAt(got.AsOf):
-		// A put can leave such a value as a sibling, but a delete that left it would have deleted nothing.
-		return causal.State{}, coordinator.ErrDeleteAmbiguous
+	if !s.readNeedsLookup(w, state) {
+		return state, false, nil
 	}
-	return earlier, nil
+	other, err := s.coordinator.Prove(ctx, &w.PutRequest)
+	if other == nil {
+		return state, false, err
+	}
+	return causal.MergeKeepingTouches(w.Policy, state, *other), true, nil
 }
 
 // preReadLevels returns the consistency level at which readBeforeWrite reads, and optionally a
@@ -128,28 +121,11 @@ type preReader struct {
 }
 
 func (r preReader) ReadBeforeWrite(ctx context.Context) (causal.State, error) {
-	got, err := r.s.readBeforeWrite(ctx, r.w, r.w.options)
-	if err != nil || r.w.Write.Counter == nil {
-		return got.State, err
+	state, err := r.s.readBeforeWrite(ctx, r.w)
+	if err == nil && r.w.Write.Proof.Effect == causal.ReadEffect {
+		state, _, err = r.s.proveRead(ctx, r.w, state)
 	}
-	return r.s.stateToReset(ctx, r.w, got)
-}
-
-// stateToReset returns the state to which w, a counter reset, applies. Increments have no timestamps, so a reset cannot
-// spare those that followed another attempt. It must find that attempt or rule it out, and is refused otherwise.
-func (s *Service) stateToReset(ctx context.Context, w *write, got preRead) (causal.State, error) {
-	isRecent := func(v causal.Version) bool {
-		return v.Dot.HLC.Millis() >= w.Write.RequestID.Millis()-s.clock.MaxOffset().Milliseconds()
-	}
-	if !s.mayMissOtherAttempt(w, got) || !got.State.LiveAt(got.AsOf) ||
-		!slices.ContainsFunc(got.State.Versions, isRecent) || got.State.HasTally(w.Write.Counter.Tally) {
-		return got.State, nil
-	}
-	found, isRuledOut := s.coordinator.FindResetEverywhere(ctx, &w.PutRequest)
-	if found.IsEmpty() && !isRuledOut {
-		return causal.State{}, coordinator.ErrResetUnverifiable
-	}
-	return causal.Merge(causal.Counter, got.State, found), nil
+	return state, err
 }
 
 // isWeakerLevel reports whether consistency level r requires fewer replies than the level in the

@@ -85,9 +85,9 @@ func (s *Service) Replace(
 				Bucket: put.Bucket, Key: put.Key, Context: put.Context, RequestId: put.RequestId,
 				Options: put.Options,
 			}
-			s.startDelete(ctx, req, nil, func(resp *pb.DeleteResponse, err error) { done(deleteToPutResponse(resp), err) })
+			s.startDelete(ctx, req, origin{}, func(resp *pb.DeleteResponse, err error) { done(deleteToPutResponse(resp), err) })
 		default:
-			s.startPut(ctx, put, nil, done)
+			s.startPut(ctx, put, origin{}, done)
 		}
 	})
 	if err != nil || len(resp.GetContext()) == 0 {

@@ -339,7 +339,7 @@ func (s *session) startCall(call *admission.Call, m *pb.SessionRequest, received
 	case *pb.SessionRequest_Put:
 		admitAndStart(call, s.kv, pb.KV_Put_FullMethodName, body.Put,
 			func(ctx context.Context, req *pb.PutRequest, done func(*pb.PutResponse, error)) {
-				s.kv.startPut(ctx, req, nil, done)
+				s.kv.startPut(ctx, req, origin{}, done)
 			},
 			func(put *pb.PutResponse, err error) {
 				end(&pb.SessionReply{Body: &pb.SessionReply_Put{Put: put}}, err)
@@ -347,7 +347,7 @@ func (s *session) startCall(call *admission.Call, m *pb.SessionRequest, received
 	case *pb.SessionRequest_Delete:
 		admitAndStart(call, s.kv, pb.KV_Delete_FullMethodName, body.Delete,
 			func(ctx context.Context, req *pb.DeleteRequest, done func(*pb.DeleteResponse, error)) {
-				s.kv.startDelete(ctx, req, nil, done)
+				s.kv.startDelete(ctx, req, origin{}, done)
 			},
 			func(deleted *pb.DeleteResponse, err error) {
 				end(&pb.SessionReply{Body: &pb.SessionReply_Delete{Delete: deleted}}, err)

@@ -112,6 +112,9 @@ func (s *Service) ServeReadDigests(
 			return nil, err
 		}
 	}
+	if len(m.GetLookupIds()) > 0 {
+		return s.serveLookups(ctx, req, items)
+	}
 	read := coordinator.ReadRequest{
 		Group: int(m.GetN()), Epoch: req.GetEpoch(), DigestOnly: true, WantsLeafHash: m.GetWantsLeafHashes(),
 	}

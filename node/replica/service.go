@@ -81,6 +81,7 @@ func (s *Service) decodeWrite(m *peerpb.PeerRequest) (coordinator.WriteRequest, 
 				"a node id must be %d bytes, got %d", len(out.HintFor), n)
 		}
 		copy(out.HintFor[:], w.GetHintFor())
+		copy(out.TouchID[:], w.GetTouchId())
 	}
 	var err error
 	if out.Item, err = s.decodeItemKey(address); err != nil {

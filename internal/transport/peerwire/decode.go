@@ -63,6 +63,7 @@ func decodeRequest(b []byte, loans *Loans) (m *peerpb.PeerRequest) {
 		wire.ReadVarintField(&in, 8, &w.Relays)
 		in.BytesField(9, &w.Predecessor)
 		in.Fixed64Field(10, &w.CoordinatorProcess)
+		in.BytesField(11, &w.TouchId)
 		r.EndNested(&in)
 		m, alloc.m.Body, alloc.body.Write = &alloc.m, &alloc.body, w
 	case r.ConsumeBytesTag(11):
@@ -84,6 +85,8 @@ func decodeRequest(b []byte, loans *Loans) (m *peerpb.PeerRequest) {
 		wire.ReadVarintField(&in, 9, &read.Conflict)
 		wire.ReadVarintField(&in, 10, &read.MaxStalenessMs)
 		in.BoolField(11, &read.ExactEpoch)
+		in.BoolField(12, &read.SkipMark)
+		in.BoolField(13, &read.LookupTouch)
 		r.EndNested(&in)
 		m, alloc.m.Body, alloc.body.Read = &alloc.m, &alloc.body, read
 	case r.ConsumeLongTag(voteTag):

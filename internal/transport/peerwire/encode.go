@@ -83,6 +83,7 @@ func encodePeerRequest(w *wire.Writer, m *peerpb.PeerRequest) {
 		encodeHandoff(w, handoff)
 	case write != nil:
 		w.PrependRaw(write.Unknown())
+		w.BytesField(11, write.TouchId)
 		w.Fixed64Field(10, write.CoordinatorProcess)
 		w.BytesField(9, write.Predecessor)
 		w.VarintField(8, uint64(write.Relays))
@@ -96,6 +97,8 @@ func encodePeerRequest(w *wire.Writer, m *peerpb.PeerRequest) {
 		w.PrependHeader(10, end)
 	default:
 		w.PrependRaw(read.Unknown())
+		w.BoolField(13, read.LookupTouch)
+		w.BoolField(12, read.SkipMark)
 		w.BoolField(11, read.ExactEpoch)
 		w.VarintField(10, read.MaxStalenessMs)
 		w.VarintField(9, uint64(read.Conflict))
