@@ -133,6 +133,21 @@ func TestFeatureNeedsAllNodes(t *testing.T) {
 	}
 }
 
+// A new cluster copies its members' attributes from gossip, so each member must correct its own level.
+func TestNodesWithLongNamesReachTheCurrentLevel(t *testing.T) {
+	c := newCluster(t, 3, func(o *Options) {
+		o.ExpectedMembers, o.IsBootstrapNode, o.BootstrapInterval = 3, o.ID == nodeID(0), time.Millisecond
+	})
+	c.gossipsNoLevel = true
+	c.bootstrapAll(t)
+	c.converge(t)
+	for i := range 3 {
+		if snap := c.node(i).Snapshot(); !snap.MembersSupport(CurrentFeatureLevel) {
+			t.Errorf("node %d: %v", i, snap.CheckFeature(CurrentFeatureLevel))
+		}
+	}
+}
+
 func TestRequiredLevelExcludesNodes(t *testing.T) {
 	const feature = CurrentFeatureLevel
 	c := bootstrapCluster(t, 2)

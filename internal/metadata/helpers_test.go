@@ -114,6 +114,8 @@ type cluster struct {
 	rand      *rand.ChaCha8
 	names     map[ring.NodeID]string
 	configure func(*Options)
+	// gossipsNoLevel omits the feature levels of candidates, as gossip does for nodes with long names.
+	gossipsNoLevel bool
 
 	mu    sync.Mutex
 	nodes map[ring.NodeID]*Manager
@@ -258,7 +260,11 @@ func (c *cluster) candidates(except ring.NodeID) []Candidate {
 	var out []Candidate
 	for _, id := range c.ids() {
 		if m := c.nodeByID(id); id != except && c.alive(id) {
-			out = append(out, Candidate{NodeAttributes: m.Self(), Bootstrapped: m.Snapshot().Bootstrapped()})
+			a := m.Self()
+			if c.gossipsNoLevel {
+				a.FeatureLevel = 0
+			}
+			out = append(out, Candidate{NodeAttributes: a, Bootstrapped: m.Snapshot().Bootstrapped()})
 		}
 	}
 	return out
