@@ -14,13 +14,20 @@ import (
 // request, calls the subsystem that serves it and wraps the result. See peerRoutes.
 type peerHandlers struct{ n *Node }
 
+// ForwardFunc coordinates a forwarded write. See Options.WrapForwarded.
+type ForwardFunc func(context.Context, *peerpb.Forward) (*peerpb.ForwardReply, error)
+
 // coordinateForwarded coordinates a write that another node forwarded, and never forwards it again.
 // It fails if this node may not coordinate writes to the item. If the sender's ring is outdated,
 // that failure is reported as a stale-epoch error.
 func (h peerHandlers) coordinateForwarded(
 	ctx context.Context, _ ring.NodeID, m *peerpb.PeerRequest,
 ) (*peerpb.PeerReply, error) {
-	reply, err := h.n.kv.CoordinateForwarded(ctx, m.GetForward())
+	coordinate := h.n.kv.CoordinateForwarded
+	if wrap := h.n.opts.WrapForwarded; wrap != nil {
+		coordinate = wrap(h.n.stoppingCtx, h.n.kv.CoordinateForwarded)
+	}
+	reply, err := coordinate(ctx, m.GetForward())
 	_, started := errors.AsType[*coordinator.QuorumError](err)
 	if now := h.n.view.Epoch(); !started && errors.Is(err, coordinator.ErrNotCoordinator) && now.Number > m.GetEpoch() {
 		return nil, h.n.peers.RejectStaleEpoch(m.GetEpoch(), now)

@@ -127,7 +127,11 @@ func TestSets(t *testing.T) {
 		{Name: "replaces", Build: func(s *builder) { s.Put("a"); s.Put("b"); s.Set("c"); s.Read("c"); s.SetFinalState("c") }},
 		{Name: "leaves a sibling", Build: func(s *builder) { s.Put("a"); s.Set("b"); s.SetFinalState("a", "b") }, Want: "still has put a"},
 		{Name: "spares a later request ID", Build: func(s *builder) { s.Put("b"); s.Set("a"); s.SetFinalState("a", "b") }, Want: "still has put b"},
-		{Name: "retry spares a later request ID", Build: func(s *builder) { s.Put("b"); s.Set("a").Attempts = 2; s.SetFinalState("a", "b") }},
+		{Name: "retry spares a later request ID", Build: func(s *builder) {
+			s.Put("b")
+			s.Set("a").Attempts = 2
+			s.SetFinalState("a", "b")
+		}, Want: "still has put b"},
 		{Name: "retry spares an earlier request ID", Build: func(s *builder) {
 			s.Put("a")
 			s.Set("b").Attempts = 2

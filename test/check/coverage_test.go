@@ -118,7 +118,7 @@ var coverageCases = []struct {
 		s.Delete("d")
 		s.SetFinalState("d")
 	}, want: map[string]string{"durable": "1 judged, 1 excused (possibly deleted)", "deleted": "0 judged, 1 excused (no quorum of owners)"}},
-	{name: "delete applied twice", build: resentDelete(causal.Dot{Actor: 2, HLC: 1}), want: map[string]string{
+	{name: "delete applied twice", build: deleteAroundPut, want: map[string]string{
 		"durable":  "1 judged, 1 excused (delete applied twice), 1 excused (possibly deleted)",
 		"siblings": "1 judged, 3 excused (delete applied twice)",
 	}},
@@ -171,11 +171,11 @@ var coverageCases = []struct {
 	}},
 
 	{name: "last-write-wins", policy: history.LWW, want: map[string]string{
-		"lww": "5 judged, 3 excused (undeclared retries)", "deleted": "2 judged", "session": "3 judged",
+		"lww": "8 judged", "deleted": "2 judged", "session": "3 judged",
 		"durable": "0 judged", "siblings": "0 judged", "causality": "0 judged",
 	}},
 	{name: "last-write-wins with lost disks", policy: history.LWW, edits: edits{loseTwo},
-		want: map[string]string{"lww": "2 judged, 3 excused (lost disk), 3 excused (undeclared retries)"}},
+		want: map[string]string{"lww": "5 judged, 3 excused (lost disk)"}},
 	{name: "only final states", policy: history.LWW, check: lww.CheckFinalStates,
 		want: map[string]string{"lww": "3 judged, 2 excused (reads not recorded)"}},
 	{name: "delete without a dot", policy: history.LWW, build: func(s *historytest.Builder) {
@@ -183,7 +183,7 @@ var coverageCases = []struct {
 		s.Delete("d", "a").Dot = causal.Dot{}
 		s.SetFinalState().Copies = nil
 	}, want: map[string]string{
-		"lww":     "1 judged, 1 excused (possibly deleted), 2 excused (undeclared retries), 2 excused (unknown dot)",
+		"lww":     "3 judged, 1 excused (possibly deleted), 2 excused (unknown dot)",
 		"deleted": "0 judged, 1 excused (unknown dot)",
 	}},
 

@@ -4,7 +4,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/test/check/durable"
 	"github.com/starling-db/starling/test/check/historytest"
 	"github.com/starling-db/starling/test/history"
@@ -12,44 +11,6 @@ import (
 
 // setGCThreshold sets a tombstone GC threshold above the timestamps that the builder assigns.
 func setGCThreshold(run *history.Run) { run.PurgedBefore = 1 << 30 }
-
-// resentDelete builds a history in which a superseded sloppy delete is resent after a put, and gets the
-// given dot. The put is lost. Each edit receives the delete and the put.
-func resentDelete(dot causal.Dot, edits ...func(first, put *history.Op)) func(*historytest.Builder) {
-	return func(s *historytest.Builder) {
-		first := s.Delete("d")
-		s.Delete("e")
-		put := s.Put("a")
-		historytest.UseFallback(first)
-		first.Attempts, first.End = 2, put.End+historytest.OpDuration
-		first.Resends = []history.ResendResult{{Dot: dot}}
-		for _, edit := range edits {
-			edit(first, put)
-		}
-		s.SetFinalState("e")
-	}
-}
-
-func TestDeleteAppliedTwice(t *testing.T) {
-	second := causal.Dot{Actor: 2, HLC: 1}
-	strict := func(first, _ *history.Op) { first.Strict = true }
-	historytest.RunCases(t, durable.Check, []historytest.Case{
-		{Name: "sloppy", Build: resentDelete(second)},
-		{Name: "strict at W = 1", Build: resentDelete(second, strict, func(first, _ *history.Op) { first.Quorum = 1 })},
-		{Name: "strict after a failed attempt", Build: resentDelete(second, strict, func(first, _ *history.Op) { first.Attempts++ })},
-		{Name: "strict with a default R of 1", Build: resentDelete(second, strict), Edit: func(run *history.Run) {
-			run.Buckets["b"] = history.Bucket{Policy: history.Siblings, N: 3, R: 1}
-		}},
-		{Name: "strict after a lost disk", Build: resentDelete(second, strict), Edit: func(run *history.Run) { run.DisksLost = 1 }},
-		{Name: "strict during an owner change", Build: resentDelete(second, strict), Edit: rebalance},
-
-		{Name: "recognized retry", Build: resentDelete(causal.Dot{}), Want: "put a"},
-		{Name: "strict", Build: resentDelete(second, strict), Want: "put a"},
-		{Name: "put that knows the delete", Want: "put a", Build: resentDelete(second, func(first, put *history.Op) {
-			put.ContextWrites = []history.WriteID{first.Write}
-		})},
-	})
-}
 
 func TestDurableCheck(t *testing.T) {
 	historytest.RunCases(t, durable.Check, []historytest.Case{

@@ -2,7 +2,6 @@ package check_test
 
 import (
 	"testing"
-	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/test/check/historytest"
@@ -30,13 +29,6 @@ func TestLWWCheck(t *testing.T) {
 			b.Outcome, b.Dot = history.Unknown, causal.Dot{}
 			s.SetFinalState("a")
 		}},
-		{Name: "retry reapplies an older write", Build: func(s *historytest.Builder) {
-			s.Put("a").Attempts = 2
-			s.Put("b")
-			f := s.SetFinalState("a")
-			f.Copies = nil
-			f.Read[0].Dot.HLC = 900
-		}},
 		{Name: "repeated and replaced", Build: func(s *historytest.Builder) {
 			a := s.Put("a")
 			a.Repeated, a.Dot = true, causal.Dot{}
@@ -44,12 +36,6 @@ func TestLWWCheck(t *testing.T) {
 			s.SetFinalState("b")
 		}},
 		{Name: "deleted", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState("d") }},
-		{Name: "deleted by a late duplicate of a delete", Build: func(s *historytest.Builder) {
-			d := s.Delete("d") // slow enough that the client may have hedged to a second node
-			d.Start = d.End - 120*time.Millisecond
-			s.Put("a")
-			s.SetFinalState("d").Copies = nil
-		}},
 		{Name: "deleted, no copies", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState("d").Copies = nil }},
 		{Name: "dot above the observed dot", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a"); s.SetFinalState("b") }},
 		{Name: "never written", Build: func(s *historytest.Builder) { s.Put("a").Outcome = history.Refused; s.SetFinalState() }},

@@ -2,13 +2,9 @@ package check_test
 
 import (
 	"testing"
-	"time"
 
-	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/test/check/deleted"
-	"github.com/starling-db/starling/test/check/durable"
 	"github.com/starling-db/starling/test/check/historytest"
-	"github.com/starling-db/starling/test/check/lww"
 	"github.com/starling-db/starling/test/check/siblings"
 	"github.com/starling-db/starling/test/history"
 )
@@ -70,53 +66,4 @@ func TestDeclaredRetryStaysReplaced(t *testing.T) {
 		{Name: "sloppy read", Build: reappearingWrite(64, true), Edit: declared(editOp("", makeSloppy))},
 		{Name: "strict read", Build: reappearingWrite(64, true), Edit: declared(), Want: "operation 65"},
 	})
-}
-
-func TestDeclaredDeleteIsAppliedOnce(t *testing.T) {
-	superseded := resentDelete(causal.Dot{Actor: 2, HLC: 1}, func(first, _ *history.Op) { first.Attempts++ })
-	live := func(s *historytest.Builder) {
-		del := s.Delete("d")
-		del.FirstAckAt = del.End
-		del.End = s.Put("a").End
-		s.SetFinalState("d")
-	}
-	strict := editOp("d", makeStrict)
-	historytest.RunCases(t, durable.Check, []historytest.Case{
-		{Name: "lost disk", Build: superseded, Edit: declared(strict, loseOneDisk)},
-		{Name: "superseded by a weak write", Build: superseded, Edit: declared(strict, editOp("e", makeWeak))},
-		{Name: "undeclared and not superseded", Build: live},
-
-		{Name: "sloppy", Build: superseded, Edit: declared(), Want: "put a"},
-		{Name: "strict", Build: superseded, Edit: declared(strict), Want: "put a"},
-		{Name: "owner change", Build: superseded, Edit: declared(strict, rebalance), Want: "put a"},
-		{Name: "not superseded", Build: live, Edit: declared(), Want: "put a"},
-	})
-}
-
-func TestOldAttemptNeverWins(t *testing.T) {
-	const won = "won again"
-	newDot := causal.Dot{Actor: 2, HLC: causal.NewHLC(100, 0)}
-	read := func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.Read("a").Versions[0].Dot = newDot }
-	resent := func(s *historytest.Builder) {
-		s.Delete("a").Resends = []history.ResendResult{{Dot: newDot}}
-		s.Put("b")
-	}
-	skew := func(d time.Duration) func(*history.Run) { return func(run *history.Run) { run.MaxClockSkew = d } }
-	cases := []historytest.Case{
-		{Name: "undeclared", Build: read},
-		{Name: "sloppy", Build: read, Edit: declared(editOp("a", makeSloppy))},
-		{Name: "weak later write", Build: read, Edit: declared(editOp("b", makeWeak))},
-		{Name: "concurrent", Build: read, Edit: declared(editOp("b", func(op *history.Op) { op.Start = 1 }))},
-		{Name: "never lost", Build: read, Edit: declared(editOp("b", func(op *history.Op) { op.Dot.HLC = 1 }))},
-		{Name: "lost disk", Build: read, Edit: declared(loseOneDisk)},
-		{Name: "within the clock skew", Build: read, Edit: declared(skew(100 * time.Millisecond))},
-
-		{Name: "beyond the clock skew", Build: read, Edit: declared(skew(99 * time.Millisecond)), Want: won},
-		{Name: "owner change", Build: read, Edit: declared(rebalance), Want: won},
-		{Name: "resent delete", Build: resent, Edit: declared(), Want: won},
-	}
-	for i := range cases {
-		cases[i].Policy = history.LWW
-	}
-	historytest.RunCases(t, lww.Check, cases)
 }

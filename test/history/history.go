@@ -114,8 +114,9 @@ type Op struct {
 	VersionsOmitted bool `json:"vague,omitempty"`
 	// DeclaresRetries reports that every attempt said whether it was a retry, to nodes that understand that.
 	DeclaresRetries bool `json:"declaresRetries,omitempty"`
-	// FirstAckAt is the time of the first acknowledgement if End is that of a resend, and zero otherwise.
-	FirstAckAt time.Duration `json:"firstAckAt,omitempty"`
+	// ResentUntil is the end of the last request that repeated the write after its acknowledgement, or zero. Such a
+	// request stands for a delayed attempt, so it must not make a new promise.
+	ResentUntil time.Duration `json:"resentUntil,omitempty"`
 	// Resends holds the results of later calls with the same request ID, in order.
 	Resends []ResendResult `json:"again,omitempty"`
 	// The following fields apply to writes that are Done.
@@ -228,8 +229,9 @@ type Run struct {
 	// Crashes is the number of crashes that lost unsynced data. If it is zero, even writes with
 	// memory durability must survive.
 	Crashes int `json:"crashes,omitempty"`
-	// MaxClockSkew bounds the difference between any two clocks, including those of the clients.
+	// MaxClockSkew bounds the difference between any two clocks, including those of the clients, outside ClockSteps.
 	MaxClockSkew time.Duration `json:"maxClockSkew,omitempty"`
+	ClockSteps   []ClockStep   `json:"clockSteps,omitempty"`
 	// OwnerChanges are the periods in which items changed owners.
 	OwnerChanges []OwnerChange `json:"ownerChanges,omitempty"`
 	// HasUntimedRebalance reports that the topology changed at times that were not recorded, as in

@@ -18,7 +18,9 @@ const (
 	// PossiblyDeleted means that a write is absent, and the history does not show whether a delete
 	// superseded it.
 	PossiblyDeleted Excuse = "possibly deleted"
-	// RepeatedDelete means that only a delete that took effect twice explains a write's absence.
+	// WrongClocks means that the clocks of two nodes may have differed by more than --max-clock-offset.
+	WrongClocks Excuse = "clocks beyond the maximum offset"
+	// RepeatedDelete means that only a delete that took effect twice before its call returned explains a write's absence.
 	RepeatedDelete Excuse = "delete applied twice"
 	// UnknownDot means that the check needs a dot that no client saw.
 	UnknownDot Excuse = "unknown dot"

@@ -53,6 +53,8 @@ type cluster struct {
 	onDeparted func(i int, n *node.Node) (restart bool)
 	// stepFaults is nil until a transaction workload starts.
 	stepFaults atomic.Pointer[txnStepFaults]
+	// late is nil unless the run has a workload of late attempts.
+	late atomic.Pointer[lateWorkload]
 	// clone is nil unless a copy of a node is running. See clientConn for numCloneChoices.
 	clone           atomic.Pointer[runningClone]
 	numCloneChoices atomic.Uint64
@@ -218,6 +220,7 @@ func (c *cluster) startNode(m *member) (*node.Node, error) {
 		MinCachedDeadItems:  1, // so that queries cache its short runs of tombstones
 		MaxLatchesPerPart:   c.maxLatchesPerPart,
 		OnSloppyRead:        c.sloppyReads.record,
+		WrapForwarded:       c.wrapForwarded(m),
 		TransactionObserver: stepObserver{c, m, crashes},
 		Listen:              func(_, addr string) (net.Listener, error) { return c.network.ListenTCP(addr) },
 		Dial:                c.dialer(m),

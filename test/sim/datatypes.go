@@ -11,7 +11,7 @@ import (
 func (r *run) openDataTypes() (err error) {
 	o := datatypes.Options{
 		Dial: r.c.dialClient, Seed: r.plan.Seed, ThinkTime: 200 * time.Millisecond,
-		FrequentDeletes: r.plan.FrequentCounterDeletes, Coverage: r.coverage,
+		FrequentDeletes: r.plan.FrequentCounterDeletes, Coverage: r.coverage, HadWrongClocks: r.hadWrongClocks,
 	}
 	for _, m := range r.c.members {
 		o.Addrs = append(o.Addrs, m.cfg.ClientAddr)

@@ -67,6 +67,8 @@ type Plan struct {
 	Transactions bool
 	// Expiry adds a workload of values with short TTLs. See maybeAddLongOutage.
 	Expiry bool
+	// LateAttempts, if set, adds calls whose requests are delayed.
+	LateAttempts *LateAttempts
 	// Scarcity, if set, makes disks or a link too small for a load, and enables the liveness checker.
 	Scarcity *Scarcity
 	// Healing, if set, turns self-healing on and makes members fail for long.
@@ -281,24 +283,54 @@ func (p *Plan) chooseSessionsWithoutAttempt() {
 	}
 }
 
-// maxClockSkew bounds the difference between any two clocks during the run.
-func (p *Plan) maxClockSkew() time.Duration {
-	var behind, ahead, jumps time.Duration
+// nodeClockErrors returns the lowest and the highest error of a node's clock, without steps.
+func (p *Plan) nodeClockErrors() (behind, ahead time.Duration) {
 	for _, c := range p.Clocks {
 		if c != (ClockSkew{}) {
 			behind, ahead = min(behind, c.Offset-maxDrift), max(ahead, c.Offset+maxDrift)
 		}
 	}
+	return behind, ahead
+}
+
+// clockErrors is like nodeClockErrors, but includes the clients. A request ID from the future advances a node's clock.
+func (p *Plan) clockErrors() (behind, ahead time.Duration) {
+	behind, ahead = p.nodeClockErrors()
 	for _, s := range p.Sessions {
 		behind, ahead = min(behind, s.ClockOffset), max(ahead, s.ClockOffset)
 	}
+	if p.LateAttempts != nil {
+		ahead = max(ahead, p.LateAttempts.MaxClientLead)
+	}
+	return behind, ahead
+}
+
+// maxClockSkew bounds the difference between any two clocks, without steps.
+func (p *Plan) maxClockSkew() time.Duration {
+	behind, ahead := p.clockErrors()
+	return ahead - behind
+}
+
+// clockSteps returns the periods that the plan's clock jumps affect.
+func (p *Plan) clockSteps() (steps []history.ClockStep) {
 	for _, f := range p.Faults {
 		if f.Kind == ClockJump {
-			jumps += f.Amount.Abs()
+			// A slow clock revives the promises that have just expired, and the timestamps of a fast one stay ahead for a
+			// while. A node notices a larger error, or rejects all request IDs.
+			reach := min(f.Amount.Abs(), maxIsolatedClockJump)
+			steps = append(steps, history.ClockStep{From: f.At - reach, Until: f.At + f.Duration + reach, Amount: f.Amount.Abs()})
 		}
 	}
-	return ahead - behind + jumps
+	behind, ahead := p.nodeClockErrors()
+	nodes := history.Run{MaxClockSkew: ahead - behind, ClockSteps: steps}
+	for i, s := range steps {
+		steps[i].ExceedsMaxOffset = nodes.ClockSkewDuring(s.From, s.Until) > maxClockOffset
+	}
+	return steps
 }
+
+// maxClockOffset is the nodes' --max-clock-offset.
+var maxClockOffset = config.Default().MaxClockOffset
 
 // bucket returns the plan's bucket with the given name, which must exist.
 func (p *Plan) bucket(name string) Bucket {

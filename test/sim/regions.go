@@ -156,6 +156,7 @@ func NewRegionPlan(seed uint64) *Plan {
 			p.Buckets[i].Datacenters = map[string]uint32{regionName(0): 2, regionName(1): 1}
 		}
 	}
+	p.addLateAttempts(p.rng("late attempts"))
 	return p
 }
 

@@ -82,6 +82,8 @@ type run struct {
 	linkBeforeBacklog linkReading
 	// reused is nil unless Plan.ReuseAt is set.
 	reused *reusedBucket
+	// late is nil unless Plan.LateAttempts is set.
+	late *lateWorkload
 	// healing is nil unless Plan.Healing is set.
 	healing *healingRun
 
@@ -187,6 +189,14 @@ func (r *run) execute() {
 			return
 		}
 	}
+	if r.plan.LateAttempts != nil {
+		err := r.openLateAttempts()
+		defer r.late.close()
+		if err != nil {
+			r.addViolation("open the workload of late attempts: %v", err)
+			return
+		}
+	}
 	if err := r.makeBuckets(); err != nil {
 		r.addViolation("%v", err)
 		return
@@ -241,6 +251,9 @@ func (r *run) execute() {
 		}
 	}
 	r.readFinals(owners)
+	if r.late != nil {
+		r.late.check()
+	}
 	r.checkDataTypes()
 	r.checkExpiry()
 	r.checkReuse()
@@ -378,6 +391,9 @@ func (r *run) runWorkload() error {
 	if r.dataTypes != nil {
 		working.Go(func() { r.runDataTypes(ctx) })
 	}
+	if r.late != nil {
+		working.Go(func() { r.late.runTrials(ctx) })
+	}
 	if r.plan.changesRing() {
 		r.ringWatcher = newRingWatcher(r.c, start)
 		working.Go(func() { r.ringWatcher.run(ctx) })
@@ -472,6 +488,16 @@ func (r *run) diskLossTimes() []time.Time {
 		return slices.Repeat([]time.Time{time.Now()}, r.in.disksLost)
 	}
 	return r.in.diskLossTimes
+}
+
+// clocks returns a history that describes only the clocks of the run.
+func (r *run) clocks() *history.Run {
+	return &history.Run{MaxClockSkew: r.plan.maxClockSkew(), ClockSteps: r.plan.clockSteps()}
+}
+
+// hadWrongClocks reports whether two nodes may have differed by more than the maximum clock offset in a period.
+func (r *run) hadWrongClocks(from, until time.Time) bool {
+	return r.clocks().WrongClocksUntil(from.Sub(r.log.start), until.Sub(r.log.start)) > 0
 }
 
 // keys returns all keys that were read or written, sorted.
@@ -721,7 +747,7 @@ func (r *run) checkAndSummarize() {
 	for _, at := range r.diskLossTimes() {
 		h.DiskLossTimes = append(h.DiskLossTimes, at.Sub(r.log.start))
 	}
-	h.OwnerChanges, h.MaxClockSkew = r.ownerChanges(h), r.plan.maxClockSkew()
+	h.OwnerChanges, h.MaxClockSkew, h.ClockSteps = r.ownerChanges(h), r.plan.maxClockSkew(), r.plan.clockSteps()
 	r.markReadsFromOwners(h.Ops)
 	r.report(check.All(h)...)
 	r.countItemPaths(h)
@@ -741,13 +767,8 @@ func mergeAttempts(ops []history.Op) []history.Op {
 		}
 		joined := &out[at]
 		joined.Attempts += op.Attempts
-		if op.ReplacesAll && op.Outcome != history.Refused && !wasRecognized(op, joined) {
-			// A retry of this delete reads the item again and may delete newer versions than the
-			// first attempt saw. The merged operation therefore lasts until the retry ends.
-			if joined.Outcome == history.Done {
-				joined.FirstAckAt = cmp.Or(joined.FirstAckAt, joined.End)
-			}
-			joined.End = op.End
+		if joined.Outcome == history.Done && op.Outcome != history.Refused && !wasRecognized(op, joined) {
+			joined.ResentUntil = op.End
 		}
 		answered := func(op *history.Op) bool { return op.Outcome == history.Done || op.ConditionFailed }
 		switch {

@@ -20,6 +20,7 @@ const (
 	headersChecker   = "encryption headers"
 	healingChecker   = "healing"
 	indexChecker     = "index queries"
+	lateChecker      = "late attempts"
 	livenessChecker  = "liveness"
 	loadChecker      = "large values"
 	restoreChecker   = "restore"
@@ -50,6 +51,10 @@ const (
 	pathGrouped         = "write in a group"
 	pathHealing         = "healing committed"
 	pathIndexEntry      = "index entry verified"
+	pathLateFound       = "late request: found by its ID"
+	pathLateLapsed      = "late request: its promise has lapsed"
+	pathLateRefused     = "late request: refused as unproven"
+	pathVeryLate        = "late request: over 15 seconds"
 	pathLeafLog         = "large leaf explained by its log"
 	pathLeafLogFallback = "large leaf read in full"
 	pathLeafMatch       = "read confirmed by a leaf hash"
@@ -73,10 +78,12 @@ const (
 	pathUndoCutOff      = "undo to a time inside a partition"
 )
 
-func pathOutcome(o history.Outcome) string { return "operation " + string(o) }
-func pathFault(k FaultKind) string         { return "fault: " + string(k) }
-func pathShared(kind string) string        { return "shared operation: " + kind }
-func pathUngrouped(reason string) string   { return "write outside a group: " + reason }
+func pathOutcome(o history.Outcome) string   { return "operation " + string(o) }
+func pathFault(k FaultKind) string           { return "fault: " + string(k) }
+func pathLate(r lateRequest) string          { return "late request: " + string(r) }
+func pathLateTrial[T ~string](kind T) string { return "late trial: " + string(kind) }
+func pathShared(kind string) string          { return "shared operation: " + kind }
+func pathUngrouped(reason string) string     { return "write outside a group: " + reason }
 
 // Stats holds counters for one or more runs.
 type Stats struct {

@@ -53,6 +53,7 @@ func NewSwarmPlan(seed uint64) *Plan {
 	p.maybeAddReuse(p.rng("reuse"))
 	p.chooseSessionsWithoutAttempt()
 	p.chooseClientClocks(p.rng("client clocks"))
+	p.addLateAttempts(p.rng("late attempts"))
 	p.chooseFirstDataKeys(p.rng("first data keys"))
 	return p
 }

@@ -375,7 +375,11 @@ func (s *session) requestID() causal.RequestID {
 }
 
 func (s *session) saveForResend(w oldWrite) {
-	if len(s.savedWrites) < maxOldWrites {
+	// The resend of an acknowledged write stands for a delayed attempt. The library would make it a new call with a new
+	// promise, which may replace the writes before it.
+	isNewCall := s.libraryClient != nil && w.op.DeclaresRetries && w.op.Outcome == history.Done &&
+		(w.op.ReplacesAll || s.bucket.Policy == history.LWW)
+	if len(s.savedWrites) < maxOldWrites && !isNewCall {
 		s.savedWrites = append(s.savedWrites, w)
 	}
 }

@@ -31,6 +31,8 @@ type write struct {
 	start, end time.Time
 	outcome    history.Outcome
 	strict     bool // the write required a strict majority
+	// mayRunLate reports that lost data or a wrong clock may let an abandoned attempt take effect until its deadline.
+	mayRunLate bool
 	// For an add to a set, value identifies the add, and millis is the timestamp of its request ID.
 	// For a remove, they are the value and the timestamp of the version that it read.
 	value  string
@@ -161,11 +163,14 @@ func (it *itemHistory) onMajoritySince(i int) (since time.Time, ok bool) {
 }
 
 // mayBeCanceled reports whether a delete may have observed an increment before a read ended. An
-// abandoned attempt of an acknowledged delete can keep running until its deadline. A delete with an
+// acknowledged delete has read the counter before its call returned. A delete with an
 // unknown outcome can run as long as its request ID is valid.
 func (it *itemHistory) mayBeCanceled(add *write, read counterRead) bool {
 	return slices.ContainsFunc(it.deletes, func(d *write) bool {
-		latest := d.end.Add(callTimeout)
+		latest := d.end
+		if d.mayRunLate {
+			latest = d.end.Add(callTimeout)
+		}
 		if d.outcome == history.Unknown {
 			latest = d.start.Add(causal.RetryWindow + callTimeout)
 		}

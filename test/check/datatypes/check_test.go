@@ -27,6 +27,8 @@ func TestCheckers(t *testing.T) {
 	earlier, later := at(5, history.Done), at(15, history.Done)
 	sloppy := at(15, history.Done)
 	sloppy[0].strict = false
+	late := at(9, history.Done)
+	late[0].mayRunLate = true
 	for i, test := range []struct {
 		itemHistory
 		want string
@@ -50,6 +52,8 @@ func TestCheckers(t *testing.T) {
 		{itemHistory{adds: done, reads: strictReads(-1)}, "not a sum"},
 		{itemHistory{adds: done, deletes: earlier, reads: strictReads(0)}, "is lost"},
 		{itemHistory{adds: done, deletes: later, reads: strictReads(1)}, "survived"},
+		{itemHistory{adds: done, deletes: at(9, history.Done), reads: strictReads(0)}, "is lost"},
+		{itemHistory{adds: done, deletes: late, reads: strictReads(0)}, ""},
 
 		{itemHistory{adds: done, finalValue: "a"}, ""},
 		{itemHistory{adds: unknown}, ""},

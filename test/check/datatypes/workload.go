@@ -55,6 +55,8 @@ type Options struct {
 	// grow alternate with periods in which they are deleted. The workload then uses no long-lived
 	// writers, which would delay the purge of a deleted counter.
 	FrequentDeletes bool
+	// HadWrongClocks, if not nil, reports whether two nodes may have differed by more than --max-clock-offset in a period.
+	HadWrongClocks func(from, until time.Time) bool
 	// Coverage, if not nil, receives the counts of Check under CounterName and SetName.
 	Coverage *history.Coverage
 }
@@ -141,6 +143,9 @@ func (l *Workload) Check(ctx context.Context, diskLosses []time.Time) (violation
 		}
 		if err != nil {
 			return append(violations, history.Violation{Checker: "readable", Key: it.key, Op: -1, Message: err.Error()}), 0
+		}
+		for _, d := range it.deletes {
+			d.mayRunLate = len(diskLosses) > 0 || l.opts.HadWrongClocks != nil && l.opts.HadWrongClocks(d.start, d.end)
 		}
 		name, check := SetName, checkElement
 		if it.key.Bucket == counterBucket {

@@ -21,6 +21,7 @@ func Random(seed uint64, policy history.Policy, ops int) *history.Run {
 		rng: rand.New(rand.NewPCG(seed, 0)), policy: causal.Siblings, items: map[history.Key]*replicas{},
 		run: &history.Run{Buckets: map[string]history.Bucket{Key.Bucket: {Policy: policy, N: numOwners}}},
 	}
+	g.run.MaxClockSkew = (numOwners - 1) * clockSkewPerOwner
 	if policy == history.LWW {
 		g.policy = causal.LastWriteWins
 	}
@@ -212,6 +213,9 @@ func (g *generator) requestID() (id causal.RequestID) {
 	return id
 }
 
+// clockSkewPerOwner is how far the clock of each owner is ahead of the previous one's.
+const clockSkewPerOwner = 5 * time.Millisecond
+
 // createVersion creates a version for write w on replica c, unless c already knows the write. It
 // merges c's state into at least minReplicas replicas immediately, and may merge it into the others
 // later. It returns the dot (zero for a superseded write) and whether the version has no siblings.
@@ -219,8 +223,8 @@ func (g *generator) createVersion(r *replicas, w causal.Write, c, minReplicas in
 	v, known := r.states[c].FindRequest(w.RequestID)
 	switch {
 	case !known:
-		skew := time.Duration(c) * 5 * time.Millisecond
-		h := max(r.states[c].MaxHLC(), w.Context.MaxHLC(), causal.HLC(g.now+skew)) + 1
+		skew := time.Duration(c) * clockSkewPerOwner
+		h := max(r.states[c].MaxHLC(), w.Context.MaxHLC(), causal.NewHLC((g.now+skew).Milliseconds(), 0)) + 1
 		state, created := causal.Mint(g.policy, r.states[c], r.actors[c], h, w)
 		r.states[c], dot = state, created.Dot
 	case v != nil:

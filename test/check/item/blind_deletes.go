@@ -35,51 +35,60 @@ func (it *Item) coverLimit(p int) coverLimit {
 	if !op.ReplacesAll {
 		return coversNothing
 	}
-	l := coverLimit{latestEffect(op), latestEffect(op)}
-	if op.FirstAckAt != 0 && it.LooksUpRetries(op) { // the resends have found the acknowledged attempt
-		l = coverLimit{op.FirstAckAt, op.FirstAckAt}
-	}
+	end := it.latestEffect(op)
+	l := coverLimit{end, end}
 	// A retry that misses its first attempt deletes the writes made since. If p has superseded the first
 	// attempt, a merge drops the retry's tombstone by its request ID, and only p remains.
 	for _, repeated := range it.repeatedDeletes {
 		if repeated.Start <= l.viaRetry {
-			l.viaRetry = max(l.viaRetry, repeated.End)
+			l.viaRetry = max(l.viaRetry, it.latestEffect(repeated))
 		}
 	}
 	return l
 }
 
-// indexRepeatedDeletes finds the deletes that may have been applied twice. That takes a retry that did
-// not say so, a weak quorum or lost data; see "Writes that read first" in docs/reference/edge-cases.md.
+// indexRepeatedDeletes finds the deletes that may have been applied twice, around writes that began before their calls
+// returned. That takes a retry that did not say so, a weak or sloppy quorum, or lost data.
 func (it *Item) indexRepeatedDeletes() {
 	it.exposedToRetry = make([]bool, len(it.Writes))
 	for d, w := range it.Writes {
-		hasOtherDot := func(r history.ResendResult) bool { return r.Dot != (causal.Dot{}) && r.Dot != w.Op.Dot }
-		if !w.Op.ReplacesAll || !slices.ContainsFunc(w.Op.Resends, hasOtherDot) || it.retryFindsFirstAttempt(w.Op) ||
-			it.staysReplaced(d, w.Op.End) {
+		if !w.Op.ReplacesAll || !it.mayHaveTwoEffects(d) {
+			continue
+		}
+		end := it.latestEffect(w.Op)
+		if it.retryFindsFirstAttempt(w.Op) || it.staysReplaced(d, end) {
 			continue
 		}
 		it.repeatedDeletes = append(it.repeatedDeletes, w.Op)
 		// A write whose context covers the delete carries its request ID. A retry that reads such a
 		// write recognizes itself and leaves it alone (causal.State.OverwriteContext).
 		knowsDelete := map[int]bool{d: true}
-		for q := d + 1; q < len(it.Writes) && it.Writes[q].Op.Start <= w.Op.End; q++ {
+		for q := d + 1; q < len(it.Writes) && it.Writes[q].Op.Start <= end; q++ {
 			knowsDelete[q] = slices.ContainsFunc(it.Writes[q].Saw, func(p int) bool { return knowsDelete[p] })
-			it.exposedToRetry[q] = it.exposedToRetry[q] || !knowsDelete[q] && !it.retrySpares(w.Op, it.Writes[q].Op)
+			it.exposedToRetry[q] = it.exposedToRetry[q] || !knowsDelete[q]
 		}
 	}
 }
 
-// retrySpares reports whether the retry of an acknowledged delete must spare a write. A declared retry whose read
-// can miss the first attempt spares the versions with later request IDs, which count milliseconds.
-func (it *Item) retrySpares(del, op *history.Op) bool {
-	return del.DeclaresRetries && !(del.Strict && it.IsStrictMajority(del)) && op.Start > del.Start+time.Millisecond
+// IsRepeatedDelete reports whether write d is a set or a delete without a context that may have been applied twice.
+func (it *Item) IsRepeatedDelete(d int) bool {
+	return slices.Contains(it.repeatedDeletes, it.Writes[d].Op)
+}
+
+// mayHaveTwoEffects reports whether two attempts of write d may each have created a version. It assumes that without
+// evidence only for an acknowledged write, whose attempts have little time.
+func (it *Item) mayHaveTwoEffects(d int) bool {
+	op := it.Writes[d].Op
+	hasOtherDot := func(r history.ResendResult) bool { return r.Dot != (causal.Dot{}) && r.Dot != op.Dot }
+	retriedInCall := op.Attempts > 1+len(op.Resends) || op.End-op.Start >= HedgeDelay
+	return len(it.Writes[d].Dots) > 1 || slices.ContainsFunc(op.Resends, hasOtherDot) ||
+		op.Outcome == history.Done && retriedInCall
 }
 
 // retryFindsFirstAttempt reports whether the read of every retry of a delete returns its request ID. Such
 // a retry may get a second dot, but supersedes nothing new.
 func (it *Item) retryFindsFirstAttempt(del *history.Op) bool {
-	everyAttemptAcknowledged := del.Attempts == 1+len(del.Resends)
+	everyAttemptAcknowledged := del.Attempts == 1+len(del.Resends) && len(del.Resends) > 0
 	return everyAttemptAcknowledged && readsOwners(del) && it.preReadReflects(del, del)
 }
 

@@ -148,14 +148,7 @@ func (it *Item) certainlyCovers(from, target int, visited []coverKey) ([]coverKe
 func (it *Item) deleteCertainlyRead(p, q int) bool {
 	del, earlier := it.Writes[p].Op, it.Writes[q].Op
 	return it.readsBeforeWrite(p) && it.seenByQuorum(q) && HappensBefore(earlier, del) &&
-		!it.localPreReadMayMiss(del, earlier) && !(it.isRetriedSet(p) && earlier.Write > del.Write)
-}
-
-// isRetriedSet reports whether write p is a set that may have had several attempts. Unless it can rule out that another
-// one was acknowledged, it spares the versions with later request IDs, which a faster clock also gives to earlier
-// writes. See "Retried sets and deletes" in docs/reference/edge-cases.md.
-func (it *Item) isRetriedSet(p int) bool {
-	return it.Writes[p].Op.Kind == history.Put && it.MayHaveUnknownDot(p)
+		!it.localPreReadMayMiss(del, earlier)
 }
 
 // readsBeforeWrite reports whether the server read enough owners before write p to meet every majority. A sloppy set
@@ -219,9 +212,6 @@ func (m *CertainCoverage) markDirectlyCovered(stack []int, p, e int) []int {
 	del, next := m.it.Writes[p].Op, &m.numRead
 	if del.Level == history.LocalQuorum {
 		next = &m.numReadLocally
-	}
-	if m.it.isRetriedSet(p) {
-		next = new(*next) // a later write must not skip the entries that this one spares
 	}
 	for _, q := range m.it.quorumWrites[*next:] {
 		if !HappensBefore(m.it.Writes[q].Op, del) {
@@ -309,8 +299,8 @@ func (h *EarliestDeleteByWrite) markDeleted(d int) {
 	visit := func(p int) {
 		stack = append(stack, p)
 		limit := h.it.coverLimit(p).direct
-		if !slices.Contains(h.it.repeatedDeletes, writes[p].Op) {
-			limit = min(limit, latestEffect(by))
+		if !h.it.IsRepeatedDelete(p) {
+			limit = min(limit, h.it.latestEffect(by))
 		}
 		for ; h.numMarked < len(writes) && writes[h.numMarked].Op.Start <= limit; h.numMarked++ {
 			stack = append(stack, h.numMarked)

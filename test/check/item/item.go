@@ -257,7 +257,7 @@ func (it *Item) MayBePurged(p int) bool {
 			continue
 		}
 		// In a single-version bucket the higher dot wins, regardless of causality.
-		if it.Bucket.Policy.SingleVersion() && it.MayHaveDotAtLeast(d, it.highestDot(p)) ||
+		if it.Bucket.Policy.SingleVersion() && it.MayOutrank(d, p, it.highestDot(p)) ||
 			len(it.Missing([]int{d}, []int{p})) == 0 {
 			return true
 		}
@@ -318,11 +318,14 @@ const HedgeDelay = 90 * time.Millisecond
 // MayHaveUnknownDot reports whether write p may also exist under a dot that no client saw.
 func (it *Item) MayHaveUnknownDot(p int) bool {
 	op := it.Writes[p].Op
-	return op.Outcome != history.Done || op.Attempts != 1 || op.Repeated || op.End-op.Start >= HedgeDelay
+	return op.Outcome != history.Done || mayHaveSeveralAttempts(op)
 }
 
-// MayHaveDotAtLeast reports whether write p may have a dot greater than or equal to d.
-func (it *Item) MayHaveDotAtLeast(p int, d causal.Dot) bool {
+// MayOutrank reports whether write p may have a dot greater than or equal to d, which is a dot of write q.
+func (it *Item) MayOutrank(p, q int, d causal.Dot) bool {
 	dots := it.Writes[p].Dots
-	return len(dots) == 0 || dots[len(dots)-1].Compare(d) >= 0 || it.MayHaveUnknownDot(p)
+	if len(dots) > 0 && dots[len(dots)-1].Compare(d) >= 0 {
+		return true
+	}
+	return (len(dots) == 0 || it.MayHaveUnknownDot(p)) && (it.Bucket.Policy != history.LWW || it.MaxLead(p, q) >= 0)
 }

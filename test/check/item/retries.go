@@ -1,7 +1,6 @@
 package item
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -52,9 +51,6 @@ func (it *Item) IsStrictMajority(op *history.Op) bool {
 	return it.HasOwnerMajority(op) && readsOwners(op)
 }
 
-// AcknowledgedAt returns the time at which a write that is Done was first acknowledged.
-func AcknowledgedAt(op *history.Op) time.Duration { return cmp.Or(op.FirstAckAt, op.End) }
-
 // LooksUpRetries reports whether every retry of a write asks a majority of the owners about its request ID, and
 // whether their answers and marks last. A change of owners is no exception.
 func (it *Item) LooksUpRetries(op *history.Op) bool {
@@ -71,7 +67,7 @@ func (it *Item) staysReplaced(p int, until time.Duration) bool {
 		if w.Op.Start > until {
 			break
 		}
-		mayReplace := q > p && !w.Op.Blind || w.Op.ReplacesAll && latestEffect(w.Op) >= it.Writes[p].Op.Start
+		mayReplace := q > p && !w.Op.Blind || w.Op.ReplacesAll && it.latestEffect(w.Op) >= it.Writes[p].Op.Start
 		if mayReplace && !it.usesStrictMajorities(q) {
 			return false
 		}
@@ -102,12 +98,4 @@ func (it *Item) contextRead(q int) *history.Op {
 		}
 	}
 	return nil
-}
-
-// latestEffect returns the time until which an attempt of a write may have read or written the item.
-func latestEffect(op *history.Op) time.Duration {
-	if op.Outcome == history.Done {
-		return op.End
-	}
-	return op.Start + maxWriteDelay
 }

@@ -1,12 +1,12 @@
 // Package lww checks last-write-wins buckets. At the end, all owners must hold the same single
 // version, with a dot no lower than that of any acknowledged or observed write. Package phantom
-// checks that this version was actually written. A retry that is acknowledged after its write was
+// checks that this version was actually written. A write that is acknowledged after it was
 // superseded has no dot, and so imposes no lower bound.
 //
 // In every bucket, the dot of a write must exceed the dots that its causal context was issued for.
 //
-// At majorities of the owners, a write that declares its retries never gets a new dot above that of a write that began
-// after it was acknowledged. Any other retry may go unrecognized, and then takes effect again.
+// No attempt of an acknowledged write gets a dot above that of a write that began after its call had returned, beyond
+// the skew of the clocks. item.Item.LateExcuse lists the exceptions.
 package lww
 
 import (
@@ -26,7 +26,7 @@ const readsOmitted history.Excuse = "reads not recorded"
 
 // Check validates the final state of each item and the dot order of all writes. Each write that took
 // effect is one case for the final state, and one for each write in its causal context. So is each
-// acknowledged write to which the rule for retries applies.
+// acknowledged write under last-write-wins, for its order in real time.
 func Check(run *history.Run) []history.Violation { return check(run, true) }
 
 // CheckFinalStates validates only the final state of each item. Use it for a history that omits its
@@ -43,7 +43,7 @@ func check(run *history.Run, withDotOrder bool) (out []history.Violation) {
 			c.checkFinalState()
 		}
 		if withDotOrder && it.Bucket.Policy == history.LWW {
-			c.checkOldAttempts()
+			c.checkRealTimeOrder()
 		}
 		out = append(out, c.violations...)
 	}
@@ -182,7 +182,7 @@ func (c *checker) mayBeDeleted(writeIndex int, dot causal.Dot) bool {
 		return true
 	}
 	for p := range c.it.Writes {
-		if c.it.Writes[p].Op.Kind == history.Delete && c.it.MayHaveDotAtLeast(p, dot) {
+		if c.it.Writes[p].Op.Kind == history.Delete && c.it.MayOutrank(p, writeIndex, dot) {
 			return true
 		}
 	}

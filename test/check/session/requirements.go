@@ -115,8 +115,8 @@ func (f *siblingRequirements) lostSibling(tombstone *observation, read *history.
 	}
 	successors := slices.Clone(returned)
 	for d, w := range f.it.Writes {
-		// The tombstone of a resent delete can vanish without a purge; see history.RepeatedDelete.
-		if d != tombstone.writeIndex && w.Op.Kind == history.Delete && (len(w.Op.Resends) > 0 || f.it.MayBePurgedBy(d, read)) {
+		// The tombstone of a repeated delete can vanish without a purge; see history.RepeatedDelete.
+		if d != tombstone.writeIndex && w.Op.Kind == history.Delete && (f.it.IsRepeatedDelete(d) || f.it.MayBePurgedBy(d, read)) {
 			successors = append(successors, d)
 		}
 	}
@@ -176,6 +176,6 @@ func (n *lwwRequirements) firstUnmet(read *history.Op, own []observation) verdic
 // mayBeDeleted reports whether an empty read may have found a tombstone no older than e.
 func (n *lwwRequirements) mayBeDeleted(e observation, read *history.Op) bool {
 	return e.version.Tombstone || slices.ContainsFunc(n.deletes, func(d int) bool {
-		return n.it.Writes[d].Op.Start <= read.End && n.it.MayHaveDotAtLeast(d, e.version.Dot)
+		return n.it.Writes[d].Op.Start <= read.End && n.it.MayOutrank(d, e.writeIndex, e.version.Dot)
 	})
 }

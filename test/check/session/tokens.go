@@ -168,34 +168,43 @@ func returnsWrite(read *history.Op, id history.WriteID) bool {
 // the item deleted. checkDependencies cannot detect this, because an empty read returns no
 // tombstone.
 func (c *tokenChecker) checkDeletedValues(it *item.Item, ops []*history.Op) {
-	excuse := it.DataLossExcuse()
-	for p, w := range it.Writes {
-		// Each attempt of a delete without a context reads the item again. The attempt with the
-		// highest dot replaces the others, even if it has read less.
-		if w.Op.ReplacesAll && it.MayHaveUnknownDot(p) && !it.Bucket.Policy.SingleVersion() {
-			excuse = cmp.Or(excuse, retriedDelete)
-		}
-	}
-	var values []causal.Dot
+	var values []history.Version
+	excuses := map[causal.Dot]history.Excuse{}
+	excuse := it.DataLossExcuse() // of any value so far
 	foundDeletedBy := map[causal.Dot]*history.Op{}
 	for _, op := range ops {
 		if op.Kind == history.Read && op.Outcome == history.Done && len(foundDeletedBy) > 0 {
 			c.tally.Count(excuse, 1)
 		}
 		if op.Kind == history.Read && op.Outcome == history.Done && len(op.Versions) == 0 {
-			for _, d := range values {
-				foundDeletedBy[d] = op
+			for _, v := range values {
+				foundDeletedBy[v.Dot], excuses[v.Dot] = op, cmp.Or(it.DataLossExcuse(), retriedDeleteExcuse(it, v, op))
+				excuse = cmp.Or(excuse, excuses[v.Dot])
 			}
 			values = nil
 		}
 		for _, v := range observedVersions(op) {
-			if earlier := foundDeletedBy[v.Dot]; earlier != nil && excuse == history.NoExcuse {
+			if earlier := foundDeletedBy[v.Dot]; earlier != nil && excuses[v.Dot] == history.NoExcuse {
 				c.report(earlier, op, "the deleted write %s (%q) has returned", v.Write, v.Value)
 				return
 			}
 			if !v.Tombstone && v.Dot.HLC != 0 {
-				values = append(values, v.Dot)
+				values = append(values, v)
 			}
 		}
 	}
+}
+
+// retriedDeleteExcuse returns retriedDelete if a write with several attempts may have removed v before a read ended.
+// Each of its attempts reads the item again, and the one with the highest dot replaces the others, even if it has
+// read less. That can revive only a value that began before the call returned.
+func retriedDeleteExcuse(it *item.Item, v history.Version, read *history.Op) history.Excuse {
+	q, known := it.WriteIndex(v.Write)
+	for p, w := range it.Writes {
+		if known && p != q && w.Op.ReplacesAll && w.Op.Start <= read.End && it.MayHaveUnknownDot(p) &&
+			!it.Bucket.Policy.SingleVersion() && len(it.Missing([]int{p}, []int{q})) == 0 {
+			return retriedDelete
+		}
+	}
+	return history.NoExcuse
 }
