@@ -37,6 +37,7 @@ var sampleMinimums = minimums{
 		pastChecker: 500,
 		diskChecker: 30, indexChecker: 150, livenessChecker: 2, loadChecker: 300, touchChecker: 200,
 		restoreChecker: 5, undoChecker: 1, reuseChecker: 20, cacheChecker: 200, headersChecker: 2500,
+		lateChecker: 100,
 	},
 	reached: map[string]int{
 		pathBatchRead: 500, pathBatchWrite: 500, pathGrouped: 1000, pathUngrouped("slow_replica"): 10,
@@ -64,7 +65,7 @@ var swarmMinimums = minimums{
 		"session": 25_000, "session tokens": 45_000, "linear": 40_000, "quorumcount": 200_000,
 		"causality": 250_000, "converged": 250_000, "placement": 500, "resources": 1700, ringlog.Name: 1900,
 		datatypes.CounterName: 60_000, datatypes.SetName: 5000, transactions.Name: 3000,
-		pastChecker: 8000, reuseChecker: 650, cacheChecker: 4000, headersChecker: 30_000,
+		pastChecker: 8000, reuseChecker: 650, cacheChecker: 4000, headersChecker: 30_000, lateChecker: 1800,
 		diskChecker: 600, expiryChecker: 100, handoffChecker: 20, indexChecker: 1500, livenessChecker: 20,
 		loadChecker: 2000, touchChecker: 2000, restoreChecker: 110, undoChecker: 30, exactnessChecker: 100,
 		restoredPrefix + "phantom": 18_000, restoredPrefix + "durable": 30_000, restoredPrefix + "siblings": 15_000,
@@ -82,6 +83,26 @@ var swarmMinimums = minimums{
 		pathQueryMatch: 1500, pathQueryMismatch: 40,
 		pathLeafLog: 400, pathLeafLogFallback: 40, pathPartialListing: 2, pathConversion: 10, pathKeyChange: 10,
 	}),
+}
+
+// lateMinimums hold for any twelve seeds of TestSeeds, and regionLateMinimums for the seeds of TestRegionSeeds.
+var lateMinimums, regionLateMinimums = newLateMinimums(numSampleSeeds), newLateMinimums(4)
+
+// newLateMinimums requires each kind of late request, each fate of one, and a verdict on each kind of call.
+func newLateMinimums(seeds int) minimums {
+	m := minimums{seeds: seeds, reached: map[string]int{
+		pathLateFound: 5 * seeds, pathLateLapsed: 4 * seeds, pathLateRefused: seeds / 2, pathVeryLate: seeds / 4,
+	}}
+	for _, request := range lateRequests {
+		m.reached[pathLate(request)] = seeds
+	}
+	for _, caller := range lateCallers {
+		m.reached[pathLateTrial(caller)] = seeds
+	}
+	for _, kind := range lateKinds {
+		m.reached[pathLateTrial(kind)] = seeds / 4
+	}
+	return m
 }
 
 var healingMinimums = minimums{
@@ -163,6 +184,7 @@ func checkSwarmCoverage(t *testing.T, s Stats) {
 		sampleMinimums.check(t, s)
 	}
 	anySwarmMinimums.check(t, s)
+	lateMinimums.check(t, s)
 	swarmMinimums.check(t, s)
 	if reached := s.Coverage.Reached; reached[pathBatchRun] > 0 && min(reached[pathBatchWrite], reached[pathBatchRead]) == 0 {
 		t.Errorf("nodes sent %d WriteBatch and %d ReadDigests requests, want both", reached[pathBatchWrite], reached[pathBatchRead])

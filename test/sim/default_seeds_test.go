@@ -68,12 +68,12 @@ func (r *scriptedCluster) split(side ...int) (heal func()) {
 // detectionTime lets each side of a partition detect the failure of the other.
 const detectionTime = 15 * time.Second
 
-// overtakeAndPersist makes a retried put permanent, and then strands its first attempt on the left.
+// overtakeAndPersist makes a retried put permanent, and strands its first attempt on the left before the call returns.
 func (r *retryRun) overtakeAndPersist(ttl time.Duration) {
 	r.exclude(r.left)
 	put := r.newPut()
 	put.Ttl = ttlOf(ttl)
-	r.must(r.apply(r.middle[0], put, retryAttempt))
+	r.retryWithPromise(r.middle[0], put)
 	_, err := r.c.kv(r.right[0]).Touch(r.Context(), &pb.TouchRequest{
 		Bucket: retryBucket, Key: r.item, Ttl: &pb.TimeToLive{Kind: &pb.TimeToLive_None{None: true}},
 	})
@@ -101,12 +101,13 @@ func (r *retryRun) lateAttemptAfterDiscard() {
 	r.checkEachMajority()
 }
 
-// overtakeAndReplace has a majority acknowledge a retry and replace it, and lets the first attempt time out.
+// overtakeAndReplace has a majority acknowledge a retry, and replace it after the call has returned.
 func (r *retryRun) overtakeAndReplace() *pb.BatchPutItem {
 	put := r.newPut()
-	r.must(r.apply(r.middle[0], put, retryAttempt))
+	r.retryWithPromise(r.middle[0], put)
+	outwait()
 	r.replaceLatest(r.right[0])
-	time.Sleep(between(r.rng, time.Second, 5*time.Second))
+	time.Sleep(between(r.rng, time.Millisecond, 4*time.Second))
 	return put
 }
 
@@ -114,8 +115,8 @@ func (r *retryRun) overtakeAndReplace() *pb.BatchPutItem {
 func (r *retryRun) lateAttemptBesideFallback() {
 	heal := r.split(r.left[0], r.nonOwner)
 	time.Sleep(detectionTime)
-	if _, err := r.send(r.left[0], r.overtakeAndReplace(), firstAttempt); reasonOf(err) != "REQUEST_TOO_OLD" {
-		r.Errorf("the late attempt returned %v, want REQUEST_TOO_OLD", err)
+	if _, err := r.send(r.left[0], r.overtakeAndReplace(), firstAttempt); !isUnproven(err) {
+		r.Errorf("the late attempt returned %v, want it refused as unproven", err)
 	}
 	heal()
 	r.checkEachMajority()
@@ -190,10 +191,12 @@ func (r *retryRun) slowClockInPartition() {
 	if node == r.left[0] {
 		r.options = &pb.WriteOptions{R: replicaCountLevel(1)} // this side has only one owner
 	}
-	if err := r.deleteAll(node, r.idBehind(300*time.Millisecond), retryAttempt); reasonOf(err) != "REQUEST_TOO_OLD" {
-		r.Errorf("the retry returned %v, want REQUEST_TOO_OLD", err)
+	id := r.idBehind(300 * time.Millisecond)
+	if err := r.deleteAll(node, id, retryAttempt); !isUnproven(err) {
+		r.Errorf("the retry returned %v, want it refused as unproven", err)
 	}
-	r.must(r.deleteAll(node, r.idBehind(300*time.Millisecond), firstAttempt)) // the remedy
+	r.options = &pb.WriteOptions{R: r.options.GetR(), ExpiresMs: newExpiry()} // the remedy
+	r.must(r.deleteAll(node, id, retryAttempt))
 	r.latest = ""
 	heal()
 	r.checkEachMajority()

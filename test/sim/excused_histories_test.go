@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/testcluster/bubble"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/check"
 	"github.com/starling-db/starling/test/check/converged"
 	"github.com/starling-db/starling/test/check/deleted"
@@ -29,9 +29,6 @@ type excuseScenario struct {
 	ownerA, ownerB, ownerC, fallback int
 	// omitsAttempt sets Session.OmitsAttempt in new sessions.
 	omitsAttempt bool
-	// retryDeleteAfterPut waits for putDelay before the put, and expects retryOutcome if that is set.
-	putDelay     time.Duration
-	retryOutcome history.Outcome
 }
 
 // newExcuseScenario starts four nodes. A repair interval of zero disables anti-entropy and tombstone GC.
@@ -62,7 +59,7 @@ func (s *excuseScenario) client(node int, strict bool) *session {
 // deleter is like client, but its sloppy deletes also succeed on a side of a partition that has only one owner.
 func (s *excuseScenario) deleter(node int, strict bool) *session {
 	sess := s.client(node, strict)
-	sess.DeletesAtOne = !strict
+	sess.DeletesAtOne, sess.Timeout = !strict, retryCallTimeout
 	return sess
 }
 
@@ -157,17 +154,28 @@ func (s *excuseScenario) replica(node int) history.ReplicaState {
 	return replica
 }
 
-// TestExcusedDeleteAppliedTwice shows why a retry should say that it is one. A delete without a context, at R=1,
-// is acknowledged and superseded on one side of a network partition. Its undeclared retry on the other side
-// deletes a put that began later, and no trace of either the put or the retry remains.
+// TestExcusedDeleteAppliedTwice shows a write that begins before a call returns. A delete without a context, at R=1,
+// is applied and superseded on one side of a network partition, but its response is lost. Its retry on the other side
+// deletes a put that began in between, and no trace of either the put or the retry remains.
 func TestExcusedDeleteAppliedTwice(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newExcuseScenario(t, 0)
-		s.omitsAttempt = true
 		s.setSplit(true, s.ownerA, s.fallback)
-		time.Sleep(15 * time.Second) // each side detects the failure of the other
-		first, second, _, retry := s.retryDeleteAfterPut(s.ownerA, s.ownerB, false)
-		if retry.Repeated || retry.Dot == first.Dot {
+		time.Sleep(detectionTime)
+		deleter := s.deleter(s.ownerA, false)
+		deleter.promises = true
+		op := deleter.newOp(history.Delete, s.item)
+		id := deleter.prepareWrite(op, causalContext{})
+		send := func(ctx context.Context) (*pb.PutResponse, error) { return deleter.sendOnce(ctx, op, id, nil) }
+		s.log.Begin(op)
+		_, err := deleter.retry(op, send)
+		s.must(err)
+		second, _ := s.deleteAndPut(false)
+		deleter.pinToNode(s.ownerB)
+		resp, err := deleter.retry(op, send)
+		outwait()
+		deleter.finishWrite(op, resp, err)
+		if retry := s.lastOp(history.Done); retry.Repeated {
 			t.Fatalf("the retry was recognized: %s", formatOp(&retry))
 		}
 		s.heal(s.ownerA, s.fallback)
@@ -179,17 +187,17 @@ func TestExcusedDeleteAppliedTwice(t *testing.T) {
 	})
 }
 
-// TestDeclaredDeleteSparesLaterPut is TestExcusedDeleteAppliedTwice with a retry that says that it is one. If the
-// put follows within the clock offset, the retry cannot tell it from a put that it must delete.
-func TestDeclaredDeleteSparesLaterPut(t *testing.T) {
-	for outcome, delay := range map[history.Outcome]time.Duration{history.Done: time.Second, history.Refused: 0} {
-		t.Run(string(outcome), func(t *testing.T) {
+// TestLateDeleteIsRefused is TestExcusedDeleteAppliedTwice with a call that has returned. Its delayed attempt has no
+// promise, and cannot rule out that the other side has acknowledged the delete.
+func TestLateDeleteIsRefused(t *testing.T) {
+	for name, omitsAttempt := range map[string]bool{"retry": false, "undeclared": true} {
+		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				s := newExcuseScenario(t, 0)
-				s.putDelay, s.retryOutcome = delay, outcome
+				s.omitsAttempt = omitsAttempt
 				s.setSplit(true, s.ownerA, s.fallback)
-				time.Sleep(15 * time.Second) // each side detects the failure of the other
-				_, second, put, _ := s.retryDeleteAfterPut(s.ownerA, s.ownerB, false)
+				time.Sleep(detectionTime)
+				second, put := s.repeatDeleteAfterPut(s.ownerB, false, history.Refused)
 				s.heal(s.ownerA, s.fallback)
 				s.expectVersions(second, put)
 				s.expectExcuses(durable.Name, history.RepeatedDelete, 0)
@@ -198,54 +206,41 @@ func TestDeclaredDeleteSparesLaterPut(t *testing.T) {
 	}
 }
 
-// TestRetriedDeleteRemovesPutFromSlowClock reproduces an exception in docs/reference/edge-cases.md. The put follows
-// an acknowledged delete, but has an older request ID, so the delete's retry on the majority side removes it.
-func TestRetriedDeleteRemovesPutFromSlowClock(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		s := newExcuseScenario(t, 0)
-		s.setSplit(true, s.ownerA, s.fallback)
-		time.Sleep(detectionTime)
-		deleter := s.deleter(s.ownerA, false)
-		deleter.delete(s.item, causalContext{})
-		s.lastOp(history.Done)
-		writer := s.client(s.ownerB, false)
-		writer.ClockOffset = -300 * time.Millisecond
-		writer.put(s.item, causalContext{})
-		s.lastOp(history.Done)
-		deleter.pinToNode(s.ownerB).resendOldWrite()
-		s.lastOp(history.Done)
-		s.heal(s.ownerA, s.fallback)
-		s.expectVersions()
-	})
-}
-
 // TestStrictDeleteIsAppliedOnce shows why the checkers do not excuse a strict delete. Its retry spares
 // the put, even on a coordinator that has missed all three writes.
 func TestStrictDeleteIsAppliedOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newExcuseScenario(t, 0)
 		s.rejectWritesAt(s.ownerC)
-		_, second, put, _ := s.retryDeleteAfterPut(s.ownerA, s.ownerC, true)
+		second, put := s.repeatDeleteAfterPut(s.ownerC, true, history.Done)
 		s.peerTap.set(nil)
 		s.expectVersions(second, put)
 		s.expectExcuses(durable.Name, history.RepeatedDelete, 0)
 	})
 }
 
-// retryDeleteAfterPut deletes the item twice through one node, puts a value through ownerB, and resends
-// the first delete through another node.
-func (s *excuseScenario) retryDeleteAfterPut(firstNode, retryNode int, strict bool) (first, second, put, retry history.Op) {
-	deleter := s.deleter(firstNode, strict)
-	deleter.delete(s.item, causalContext{})
-	first = s.lastOp(history.Done)
-	s.deleter(firstNode, strict).delete(s.item, causalContext{})
-	second = s.lastOp(history.Done)
-	time.Sleep(s.putDelay)
-	s.client(s.ownerB, strict).put(s.item, causalContext{})
+// deleteAndPut deletes the item through ownerA, and puts a value through ownerB. The put's request ID is from a slow
+// clock, so it does not show that the put came last.
+func (s *excuseScenario) deleteAndPut(strict bool) (del, put history.Op) {
+	s.deleter(s.ownerA, strict).delete(s.item, causalContext{})
+	del = s.lastOp(history.Done)
+	writer := s.client(s.ownerB, strict)
+	writer.ClockOffset = -300 * time.Millisecond
+	writer.put(s.item, causalContext{})
 	put = s.lastOp(history.Done)
 	time.Sleep(10 * time.Millisecond)
-	deleter.pinToNode(retryNode).resendOldWrite()
-	return first, second, put, s.lastOp(cmp.Or(s.retryOutcome, history.Done))
+	return del, put
+}
+
+// repeatDeleteAfterPut deletes the item through ownerA, calls deleteAndPut, and repeats the first delete through a node.
+func (s *excuseScenario) repeatDeleteAfterPut(node int, strict bool, want history.Outcome) (second, put history.Op) {
+	deleter := s.deleter(s.ownerA, strict)
+	deleter.delete(s.item, causalContext{})
+	s.lastOp(history.Done)
+	second, put = s.deleteAndPut(strict)
+	deleter.pinToNode(node).resendOldWrite()
+	s.lastOp(want)
+	return second, put
 }
 
 // strandAndDelete leaves the first attempt of a put on an isolated owner, and retries it after 20 ms. It overwrites
@@ -300,8 +295,8 @@ func TestExcusedStrandedRetry(t *testing.T) {
 	})
 }
 
-// TestExcusedDuplicateWithoutTouch resends a touched write of a last-write-wins item at W = 1, through an isolated
-// fallback. The duplicate wins, as docs/reference/edge-cases.md says. It inherits the touch, unless another write
+// TestExcusedDuplicateWithoutTouch retries a touched write of a last-write-wins item at W = 1, through an isolated
+// fallback. Its call is still open, so the duplicate wins. It inherits the touch, unless another write
 // has replaced the touched attempt in the meantime.
 func TestExcusedDuplicateWithoutTouch(t *testing.T) {
 	for name, want := range map[string]history.Excuse{"required": history.NoExcuse, "replaced": replacedBetweenAttempts} {
@@ -328,6 +323,7 @@ func testDuplicateWithoutTouch(t *testing.T, want history.Excuse) {
 	}
 	s.setSplit(true, s.fallback)
 	time.Sleep(detectionTime)
+	writer.promises = true
 	writer.pinToNode(s.fallback).resendOldWrite()
 	duplicate := s.lastOp(history.Done)
 	s.heal(s.fallback)

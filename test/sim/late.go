@@ -209,7 +209,7 @@ func (w *lateWorkload) runTrials(ctx context.Context) {
 		if elapsed > clientPauseStart && elapsed < clientPauseStart+w.plan.ClientPause || cutOff == nil && !oneIn(rng, 3) {
 			continue
 		}
-		t := w.newTrial(w.plan.rng("late trial", len(w.trials)), cutOff)
+		t := w.newTrial(w.plan.rng("late trial", len(w.trials)), pick(rng, lateKinds...), cutOff)
 		w.trials = append(w.trials, t)
 		running.Go(func() { w.runTrial(t) })
 	}
@@ -228,9 +228,9 @@ func (in *injector) cutOffNodes() (nodes []int) {
 }
 
 // newTrial chooses a trial. A late request is dangerous on a node that has missed the others, so it prefers cutOff.
-func (w *lateWorkload) newTrial(rng *rand.Rand, cutOff []int) *lateTrial {
+func (w *lateWorkload) newTrial(rng *rand.Rand, kind lateKind, cutOff []int) *lateTrial {
 	t := &lateTrial{
-		kind: pick(rng, lateKinds...), caller: pick(rng, lateCallers...), request: pick(rng, lateRequests[:3]...),
+		kind: kind, caller: pick(rng, lateCallers...), request: pick(rng, lateRequests[:3]...),
 		rng: rng, lateNode: pick(rng, w.c.activeNodes()...), delay: lateDelay(rng),
 		patience: pick(rng, 0, 0, 100*time.Millisecond, lateCallTimeout),
 		options:  &pb.WriteOptions{W: pick(rng, quorum(), quorum(), quorum(), replicaCountLevel(1)), Mode: quorumMode(oneIn(rng, 4))},

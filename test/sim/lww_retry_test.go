@@ -18,8 +18,9 @@ import (
 // lwwRetryCase describes how a node misses a write and its successors, and then receives a retry of
 // that write.
 type lwwRetryCase struct {
-	partition   bool // the node is cut off instead of crashing
-	stillCutOff bool // the retry arrives during the partition
+	partition   bool          // the node is cut off instead of crashing
+	stillCutOff bool          // the retry arrives during the partition, at W = 1
+	delay       time.Duration // of that retry
 	batch       bool
 	laterWrites int
 	want        string
@@ -35,6 +36,10 @@ func TestLateLWWRetry(t *testing.T) {
 		"after 64 writes":    {laterWrites: 64, want: "new"},
 		"after 65 writes":    {laterWrites: 65, want: "new", wantReason: "REQUEST_TOO_OLD"},
 		"during a partition": {partition: true, stillCutOff: true, laterWrites: 1, want: "old"},
+		"during a partition, expired": {
+			partition: true, stillCutOff: true, delay: causal.PromiseLifetime, laterWrites: 1, want: "new",
+			wantReason: "REQUEST_TOO_OLD",
+		},
 	} {
 		t.Run(name, func(t *testing.T) { bubble.Test(t, tc.run) })
 	}
@@ -59,13 +64,15 @@ func (tc lwwRetryCase) run(t *testing.T) {
 	old := &pb.PutRequest{Bucket: "last", Key: key, Value: []byte("old"), RequestId: id[:]}
 	if tc.stillCutOff {
 		old.Options = &pb.WriteOptions{W: &pb.Consistency{Kind: &pb.Consistency_Replicas{Replicas: 1}}}
-		r.must(tc.retry(r, old))
+		time.Sleep(tc.delay)
+		err = tc.retry(r, old)
 		tc.setOutage(r, false)
 	} else {
 		tc.setOutage(r, false)
-		if err := tc.retry(r, old); reasonOf(err) != tc.wantReason || (err == nil) != (tc.wantReason == "") {
-			t.Errorf("the retry returned %v, want the reason %q", err, tc.wantReason)
-		}
+		err = tc.retry(r, old)
+	}
+	if reasonOf(err) != tc.wantReason || (err == nil) != (tc.wantReason == "") {
+		t.Errorf("the retry returned %v, want the reason %q", err, tc.wantReason)
 	}
 	got, err := r.c.kv(0).Get(t.Context(), &pb.GetRequest{Bucket: "last", Key: key})
 	r.must(err)
@@ -124,8 +131,8 @@ func (tc lwwRetryCase) retry(r *scriptedCluster, put *pb.PutRequest) error {
 	return err
 }
 
-// TestBatchLookupExpires delays the read that serves as the lookup of a retried batch.
-func TestBatchLookupExpires(t *testing.T) {
+// TestDelayedBatchLookup delays the answers to the lookup of an undeclared batch.
+func TestDelayedBatchLookup(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newRetryRun(t, 1, lwwPolicy, history.Tally{})
 		r.usesBatches = true

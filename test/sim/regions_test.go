@@ -13,9 +13,10 @@ var numRegionSeedsFlag = flag.Int("region-seeds", 4, "how many seeds TestRegionS
 // TestRegionSeeds checks the safety guarantees while regions are cut off and their clocks jump.
 func TestRegionSeeds(t *testing.T) {
 	long.Test(t)
-	runPlans(t, plansOf(min(*numSeedsFlag, *numRegionSeedsFlag), func(seed uint64) *Plan {
+	all := runPlans(t, plansOf(min(*numSeedsFlag, *numRegionSeedsFlag), func(seed uint64) *Plan {
 		return withRepairFlag(NewRegionPlan(seed))
 	}))
+	regionLateMinimums.check(t, all)
 }
 
 var numThreeRegionSeedsFlag = flag.Int("three-region-seeds", 2, "how many seeds TestThreeRegionSeeds runs")

@@ -10,9 +10,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestRetryLookupNeedsNoQuorum sends a last-write-wins batch at W=1 to a node that was just cut off.
-// The request ID predates the node's start, so the node looks for an earlier attempt in vain.
-func TestRetryLookupNeedsNoQuorum(t *testing.T) {
+// TestPromiseNeedsNoQuorum sends a last-write-wins batch at W=1 to a node that was just cut off. The request ID predates
+// the node's start, so only a promise can prove the attempt.
+func TestPromiseNeedsNoQuorum(t *testing.T) {
 	for _, timeout := range []time.Duration{200 * time.Millisecond, time.Second, 5 * time.Second} {
 		t.Run(timeout.String(), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -30,7 +30,7 @@ func TestRetryLookupNeedsNoQuorum(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), timeout)
 				defer cancel()
 				got, err := c.kv(0).BatchPut(ctx, &pb.BatchPutRequest{
-					Bucket: "latest", Options: &pb.WriteOptions{W: replicaCountLevel(1)},
+					Bucket: "latest", Options: &pb.WriteOptions{W: replicaCountLevel(1), ExpiresMs: newExpiry()},
 					Items: []*pb.BatchPutItem{{Key: &pb.ItemKey{PartitionKey: []byte("k")}, RequestId: id[:]}},
 				})
 				if err != nil || got.GetResults()[0].GetOk() == nil {

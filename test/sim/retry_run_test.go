@@ -33,6 +33,8 @@ type retryRun struct {
 	nonOwner            int
 	usesBatches         bool
 	options             *pb.WriteOptions // of the puts
+	// promises gives each attempt a new expiry. The scenario must then do the waiting; see outwait.
+	promises bool
 
 	// latest is the value of the last acknowledged write, or empty after a delete. seen is its context.
 	latest string
@@ -119,14 +121,18 @@ func (r *retryRun) send(node int, put *pb.BatchPutItem, attempt pb.Attempt) (res
 	defer func() {
 		r.c.trace.add(hostID(node), "%v of %s: dot %v, repeated %t, error %v", attempt, put.Value, dotOf(resp.GetDot()), resp.GetRepeated(), err)
 	}()
+	options := r.options
+	if r.promises {
+		options = &pb.WriteOptions{W: options.GetW(), Mode: options.GetMode(), ExpiresMs: newExpiry()}
+	}
 	if !r.usesBatches {
 		return r.c.kv(node).Put(ctx, &pb.PutRequest{
-			Bucket: retryBucket, Options: r.options,
+			Bucket: retryBucket, Options: options,
 			Key: put.Key, Value: put.Value, Context: put.Context, RequestId: put.RequestId, Attempt: attempt, Ttl: put.Ttl,
 		})
 	}
 	batch, err := r.c.kv(node).BatchPut(ctx, &pb.BatchPutRequest{
-		Bucket: retryBucket, Options: r.options,
+		Bucket: retryBucket, Options: options,
 		Items: []*pb.BatchPutItem{{
 			Key: put.Key, Value: put.Value, Context: put.Context, RequestId: put.RequestId, Attempt: attempt, Ttl: put.Ttl,
 		}},
@@ -146,6 +152,17 @@ func (r *retryRun) apply(node int, put *pb.BatchPutItem, attempt pb.Attempt) err
 	}
 	return nil
 }
+
+// retryWithPromise applies a retry that needs no lookup, and that no node withholds. Its call is still open.
+func (r *retryRun) retryWithPromise(node int, put *pb.BatchPutItem) {
+	r.Helper()
+	r.promises = true
+	r.must(r.apply(node, put, retryAttempt))
+	r.promises = false
+}
+
+// outwait waits until all promises so far have expired.
+func outwait() { time.Sleep(causal.PromiseLifetime + maxClockOffset + time.Millisecond) }
 
 // strand makes an attempt that must store a version on its coordinator, and miss its quorum.
 func (r *retryRun) strand(node int, put *pb.BatchPutItem, attempt pb.Attempt) {

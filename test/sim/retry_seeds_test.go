@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/coordinator"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/long"
@@ -166,6 +165,7 @@ func (r *retryRun) strandedRetry() {
 
 // oldSibling replaces a retried sibling whose request ID is older than all others in a full history.
 func (r *retryRun) oldSibling() {
+	r.promises = true // the request ID is too old to imply a promise
 	put := r.newPut()
 	r.overwrite(r.middle[0])
 	r.exclude(r.left)
@@ -179,6 +179,7 @@ func (r *retryRun) oldSibling() {
 // lostReportOfMarks loses the reply in which the middle node reports its mark. A read must then spread the mark,
 // because the request ID is so old that the read's context evicts it.
 func (r *retryRun) lostReportOfMarks() {
+	r.promises = true // the request ID is too old to imply a promise
 	put := r.newPut() // as if its client had a slow clock
 	r.overwrite(r.right[0])
 	put.Context = r.seen
@@ -218,6 +219,7 @@ func (r *retryRun) forgottenWrite() {
 
 // tooManyMarks strands one attempt before the item reaches its limit of marks, and one afterward.
 func (r *retryRun) tooManyMarks() {
+	r.promises = true // or else each retry of a map field would be withheld for a second
 	r.retryAfterStranding()
 	for range causal.MaxMarks - 1 { // the first attempts never arrive
 		r.must(r.apply(r.middle[0], r.newPut(), retryAttempt))
@@ -247,7 +249,7 @@ func (r *retryRun) delayedFirstAttempt() {
 	r.checkEachMajority()
 }
 
-// delayedLookup holds back the answers to one retry's lookup while another retry succeeds and is replaced.
+// delayedLookup holds back the answers to one attempt's lookup while another attempt succeeds and is replaced.
 func (r *retryRun) delayedLookup() {
 	r.delayLookup(between(r.rng, 10*time.Millisecond, 600*time.Millisecond))
 }
@@ -255,17 +257,20 @@ func (r *retryRun) delayedLookup() {
 func (r *retryRun) delayLookup(untilNextRetry time.Duration) {
 	r.peerTap.set(rejecting(func(m message) bool { return slices.Contains(r.left, int(m.to)) }))
 	restore := r.in.cutLinks(oneWayLinks(slices.Concat(r.middle, r.right), r.left[:1]))
-	put := r.newPut()
+	put, attempt := r.newPut(), retryAttempt
+	if r.policy == lwwPolicy { // the only lookup of an undeclared attempt is the one that proves its timestamp
+		attempt = pb.Attempt_ATTEMPT_UNSPECIFIED
+	}
 	var delayed sync.WaitGroup
 	defer delayed.Wait()
-	delayed.Go(func() { _, _ = r.send(r.left[0], put, retryAttempt) }) // the client stops waiting
+	delayed.Go(func() { _, _ = r.send(r.left[0], put, attempt) }) // the client stops waiting
 	synctest.Wait()
 	r.usesBatches = false // a batch would wait for the cut links
 	time.Sleep(untilNextRetry)
-	r.must(r.apply(r.middle[0], put, retryAttempt))
+	r.must(r.apply(r.middle[0], put, attempt))
 	r.overwrite(r.middle[0])
 	r.replaceLatest(r.middle[0])
-	time.Sleep(coordinator.MinLookupValidity) // under last-write-wins, a more recent lookup is trusted
+	time.Sleep(5 * time.Millisecond) // a timestamp that is chosen now would win
 	restore()
 	delayed.Wait()
 	r.checkEachMajority()

@@ -98,6 +98,7 @@ func (r *run) writesByDot() map[causal.Dot]history.WriteID {
 }
 
 // replacedBetweenAttempts excuses a duplicate under last-write-wins if the touched attempt was gone when it arrived.
+// Package lww checks that the write which replaced that attempt began before the call returned.
 const replacedBetweenAttempts history.Excuse = "replaced between two attempts"
 
 // expiryAt returns the time at which the touched write, whose ID may be unknown, expires on a replica. lwwOps holds

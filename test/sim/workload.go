@@ -132,6 +132,9 @@ type session struct {
 	// mayHaveApplied holds the writes of which an attempt was not rejected. It may be nil.
 	mayHaveApplied map[history.WriteID]bool
 
+	// promises gives each direct attempt a new expiry. Only scripts set it, and they do the waiting.
+	promises bool
+
 	touches     []touch
 	maxReplicas int // the bucket's largest N in the plan
 	// token and libraryToken hold the session token of direct calls and of the library.
@@ -454,6 +457,9 @@ func (s *session) sendOnce(
 	}
 	kv := s.kv()
 	o := &pb.WriteOptions{W: s.consistencyLevel(op.Quorum), Mode: quorumMode(op.Strict), Explain: s.rng.IntN(3) == 0}
+	if s.promises {
+		o.ExpiresMs = newExpiry()
+	}
 	key := keyOf(op.Key)
 	if op.Kind == history.Put {
 		return kv.Put(ctx, &pb.PutRequest{
@@ -470,6 +476,9 @@ func (s *session) sendOnce(
 	})
 	return asPutResponse(d), err
 }
+
+// newExpiry returns the expiry of a promise that is made now.
+func newExpiry() int64 { return time.Now().Add(causal.PromiseLifetime).UnixMilli() }
 
 func asPutResponse(d *pb.DeleteResponse) *pb.PutResponse {
 	return &pb.PutResponse{

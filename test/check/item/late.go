@@ -10,8 +10,8 @@ import (
 // An attempt takes effect only if it fixed that effect before its call returned success. The effect is the timestamp of
 // a write, or the versions that it replaces. This file holds all exceptions; see docs/internals/retries.md.
 
-// WeakRepeat excuses an undeclared write at W = 1 or at a local level. Its repeats pass for first attempts until the
-// promise in its request ID expires.
+// WeakRepeat excuses an undeclared write below a majority or at a local level. Its repeats pass for first attempts
+// until the promise in its request ID expires.
 const WeakRepeat history.Excuse = "undeclared repeat at a weak level"
 
 // LateExcuse returns the reason why an attempt of an acknowledged write may fix its effect after the call has returned.
@@ -23,7 +23,7 @@ func (it *Item) LateExcuse(op *history.Op) history.Excuse {
 		return it.DataLossExcuse()
 	case it.Run.WrongClocksUntil(op.Start, op.End) > 0:
 		return history.WrongClocks
-	case !op.DeclaresRetries && (op.Quorum == 1 || op.Level == history.LocalQuorum):
+	case !op.DeclaresRetries && (op.Quorum <= it.Bucket.N/2 || op.Level == history.LocalQuorum):
 		return WeakRepeat
 	}
 	return history.NoExcuse

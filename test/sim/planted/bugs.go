@@ -62,7 +62,8 @@ const (
 
 // Bugs lists all planted bugs.
 var Bugs = slices.Concat(singleItemBugs, spanBugs, lagBugs, regionBugs, rangeDeleteBugs, commitBugs, schemaBugs, cloneBugs,
-	expiryBugs, scarcityBugs, healingBugs, batchBugs, leafHashBugs, retryBugs, defaultBugs, sharingBugs, ownerBugs)
+	expiryBugs, scarcityBugs, healingBugs, batchBugs, leafHashBugs, retryBugs, lateBugs, defaultBugs,
+	sharingBugs, ownerBugs)
 
 var expiryBugs = []Bug{
 	{

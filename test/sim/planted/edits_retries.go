@@ -51,20 +51,8 @@ var retryBugs = []Bug{
 		Description: "an item drops its oldest marks to make space for new ones",
 	},
 	{
-		Name: "first-attempt-never-expires", RetrySeed: 10,
-		Description: "a delayed first attempt overwrites newer last-write-wins values",
-	},
-	{
-		Name: "lookup-never-expires", RetrySeed: 11,
-		Description: "a retry whose lookup was delayed overwrites newer last-write-wins values",
-	},
-	{
-		Name: "failed-lookup-ignored", RetrySeed: 12,
+		Name: "failed-lookup-ignored", RetrySeed: 24,
 		Description: "a retry creates a version although its lookup has failed",
-	},
-	{
-		Name: "batch-lookup-lasts", DetectingTest: "TestBatchLookupExpires",
-		Description: "a retried batch trusts its read for a second, and overwrites newer last-write-wins values",
 	},
 	{
 		Name: "client-omits-flag", DetectingTest: "TestItemsStayDeletedAfterOutages/seed/1",
@@ -73,11 +61,10 @@ var retryBugs = []Bug{
 }
 
 var retryEdits = []edit{
-	insertAfter("node/kv/attempt.go", "age := idAge(w.RequestID, now)",
-		`if attempt == pb.Attempt_ATTEMPT_RETRY && planted.Is("retry-flag-ignored") { attempt = pb.Attempt_ATTEMPT_FIRST }
-		if planted.Is("first-attempt-never-expires") { defer func() { w.UnseenUntilMillis = 0 }() }`),
-	insertAfter("node/kv/attempt.go", "func asRetry(m *peerpb.Forward, hasTimedOut bool) *peerpb.Forward {", `if planted.Is("forwarder-omits-flag") { return m }`),
-	extendExpr("node/kv/batchwrite.go", "if w.Write.Attempt == causal.DeclaredRetry", `&& !planted.Is("batch-lookup-lasts")`),
+	insertBefore("node/kv/attempt.go", "freshAge := maxFreshIDAge",
+		`if attempt == pb.Attempt_ATTEMPT_RETRY && planted.Is("retry-flag-ignored") { attempt = pb.Attempt_ATTEMPT_FIRST }`),
+	insertAfter("node/kv/attempt.go", "func withAttempt(m *peerpb.Forward, isRetry bool, expiresMillis int64) *peerpb.Forward {",
+		`isRetry = isRetry && !planted.Is("forwarder-omits-flag")`),
 	insertBefore("client/call_attempt.go", "if h.maybeApplied {", `if planted.Is("client-omits-flag") { return pb.Attempt_ATTEMPT_FIRST }`),
 	replace("causal/merge.go", "out.Versions = inheritHistories(out, a, b)",
 		`if planted.Is("marks-released-by-age") { out.Marks = marksAfter(out.Marks, NewHLC(max(0, retryWindowStart(out.MaxHLC())), 0)) }
@@ -92,7 +79,6 @@ var retryEdits = []edit{
 	insertBefore("storage/write_retry.go", "return causal.LookupTooManyMarks, false", `if planted.Is("full-item-skips-mark") { break }`),
 	insertAfter("coordinator/retry.go", "func (r *inflightGet) recordLookup(ev *event) {",
 		`if ev.reply.Lookup == causal.LookupInconclusive && planted.Is("inconclusive-is-unseen") { ev.reply.Lookup = causal.LookupUnseen }`),
-	insertAfter("coordinator/retry.go", "got, began, err := c.lookUp(ctx, req)",
-		`if err != nil && planted.Is("failed-lookup-ignored") { got.lookup, began, err = causal.LookupUnseen, c.clock.WallTime(), nil }
-		if planted.Is("lookup-never-expires") { validity = time.Hour }`),
+	insertAfter("coordinator/retry.go", "got, err := c.lookUp(ctx, req)",
+		`if err != nil && planted.Is("failed-lookup-ignored") { got.lookup, err = causal.LookupUnseen, nil }`),
 }
