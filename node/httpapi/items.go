@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/protocol/callopts"
 )
 
 func (r *request) getItem(ctx context.Context) error {
@@ -113,6 +114,11 @@ func (r *request) deleteItem(ctx context.Context) error {
 
 // touchItem changes an item's TTL without rewriting its value.
 func (r *request) touchItem(ctx context.Context) (err error) {
+	// A linearizable item records that it has refused a request ID, so a touch that lost a race could not try again
+	// with the caller's. It also recognizes every late attempt, and the response has no value that must match.
+	if !r.requestID.IsZero() && r.node.IsLinearizable(r.bucket) {
+		ctx = callopts.With(ctx, func(o *callopts.Options) { o.TouchAnyVersion = true })
+	}
 	var touched *client.Updated
 	switch r.ttl {
 	case 0:

@@ -46,6 +46,9 @@ type Options struct {
 	// LeaseHolder is the holder for which the Go client's conditional write acquires a lease, unless it is nil. See
 	// ChangeRequest.holder. Package lease sets it.
 	LeaseHolder *[16]byte
+	// TouchAnyVersion makes the Go client's touch apply to whichever version is current, instead of the one that it
+	// has read. The HTTP API sets it.
+	TouchAnyVersion bool
 	// Relay carries a remote caller's promise, unless it is nil. See WithRelay.
 	Relay *Relay
 
