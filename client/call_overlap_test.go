@@ -124,8 +124,15 @@ func TestSlowReplyWithinTheTimeout(t *testing.T) {
 			runAll(t, calls, client.DefaultTimeout)
 		}
 		r.replyDelay.Store(int64(600 * time.Millisecond))
+		// These calls must also outwait the attempts that they have sent beside the slow one.
+		outwaiting := make(map[string]func(context.Context) error)
+		for _, name := range []string{"set", "lww put", "delete", "batch"} {
+			outwaiting[name] = calls[name]
+			delete(calls, name)
+		}
 		for range 10 {
 			runAll(t, calls, time.Second)
+			runAll(t, outwaiting, 2500*time.Millisecond)
 		}
 	})
 }

@@ -16,8 +16,8 @@ import (
 // promises to report no success until all of its unanswered attempts have expired on every node.
 
 const (
-	// maxPromiseLifetime is the longest lifetime that a node accepts.
-	maxPromiseLifetime = time.Minute
+	// maxPromiseLifetime is the minute that a node accepts, less an allowance for the error of the Client's clock.
+	maxPromiseLifetime = 55 * time.Second
 	// lifetimePerItem is the time that a batch or a page of a range delete gets for each of its items.
 	lifetimePerItem = 500 * time.Microsecond
 	// impliedExpirySlackMillis is how much of its lifetime an attempt gives up to send no expiry.
@@ -213,13 +213,21 @@ func keepPromise[T any](ctx context.Context, p *retryState, r attemptResult[T]) 
 		settle, written = reply.GetSettle(), reply.GetHlc()
 	}
 	p.recordSuccess(r.times, settle, causal.HLC(written))
-	if wait := pr.waitAfter(settle, p.requestID()); wait > 0 && !workers.Sleep(ctx, wait) {
+	if wait := pr.waitAfter(settle, p.requestID()); wait > 0 && !outwait(ctx, wait) {
 		pr.abandon()
 		unknown := unsettledError(ctx, p.call.opName)
 		unknown.Tries, unknown.RequestID = p.numAttempts, p.requestID()
 		return unknown
 	}
 	return nil
+}
+
+// outwait sleeps while a call's lost attempts expire. It returns false if ctx ends first.
+func outwait(ctx context.Context, d time.Duration) bool {
+	if relay := callopts.From(ctx).Relay; relay != nil && relay.BeforeWait != nil {
+		relay.BeforeWait()
+	}
+	return workers.Sleep(ctx, d)
 }
 
 // unsettledError returns the error of a write whose context has ended while the call withheld its success.

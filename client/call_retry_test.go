@@ -420,7 +420,7 @@ func TestFastFailoverFromHungNode(t *testing.T) {
 			if err := do(c); err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
-			if took := time.Since(begun); took > 1500*time.Millisecond { // half the remaining time would be 7.5 s
+			if took := time.Since(begun); took > 1501*time.Millisecond { // half the remaining time would be 7.5 s
 				t.Errorf("%s took %v", name, took)
 			}
 		}

@@ -155,6 +155,19 @@ func TestServerClock(t *testing.T) {
 	}
 }
 
+// Another process outwaits an attempt with a caller's ID by a node's clock, so the Client's must not be ahead of it.
+func TestFixedPromiseIsNeverAheadOfTheNode(t *testing.T) {
+	now := time.UnixMilli(1_000_000)
+	c := Through(nil)
+	c.clock.now = func() time.Time { return now }
+	c.clock.addSample(5_000_000, now.Add(-400*time.Millisecond), now) // the node may have read its clock just now
+	c.clock.observeWrite(&pb.Dot{Hlc: uint64(causal.NewHLC(5_000_450, 0))})
+	p := newRetryState(c, callSpec{promise: new(c.newPromise(t.Context(), requestSize{}, true, FirstAttempt))})
+	if got := p.promiseAttempt(t.Context(), new(attemptHistory), now).expires; got != 5_000_500 {
+		t.Errorf("the attempt expires at %d, want 5000500", got)
+	}
+}
+
 func TestResultWithTombstoneSibling(t *testing.T) {
 	r := Result{Versions: []Version{{Tombstone: true}, {Value: []byte("v")}}}
 	if !r.Found() || !r.Siblings() {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/starling-db/starling/internal/protocol/callopts"
 	"github.com/starling-db/starling/internal/transport/nodehttp"
+	"github.com/starling-db/starling/node/admission"
 )
 
 // A caller that sends Starling-Promise must know of every attempt of its write. Proxies repeat a PUT or DELETE whose
@@ -61,6 +62,7 @@ func (r *request) withRelay(ctx context.Context) (context.Context, error) {
 		return nil, promiseWithoutID("an Idempotency-Key")
 	}
 	r.relay.ExpiresMillis = r.expiresMillis
+	r.relay.BeforeWait = func() { admission.ReleaseAdaptivePermit(ctx) } // the wait is no sign of load
 	return callopts.WithRelay(ctx, &r.relay), nil
 }
 

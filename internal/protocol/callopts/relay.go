@@ -11,6 +11,8 @@ import (
 type Relay struct {
 	// ExpiresMillis is the expiry that the caller has promised for its request IDs, in Unix milliseconds, or 0.
 	ExpiresMillis int64
+	// BeforeWait, if not nil, runs before the client outwaits its lost attempts. It may run several times, also concurrently.
+	BeforeWait func()
 
 	mu                       sync.Mutex
 	timeMillis, offsetMillis int64
