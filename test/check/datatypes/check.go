@@ -37,6 +37,7 @@ type write struct {
 	// For a remove, they are the value and the timestamp of the version that it read.
 	value  string
 	millis int64
+	isSet  bool // the write sets a counter
 }
 
 // itemHistory is the history of a counter or of an element of a set.
@@ -104,6 +105,7 @@ func checkCounter(it *itemHistory, diskLosses []time.Time, tally history.Tally) 
 			}
 		}
 	}
+	problems = it.checkSets(diskLosses)
 	final := it.reads[len(it.reads)-1]
 	for i, add := range it.adds {
 		if add.isRequired(diskLosses, it.mayBeCanceled(add, final), tally) && final.timesCounted(i) == 0 {
@@ -121,6 +123,9 @@ func (it *itemHistory) checkQuorumReads(i int, lostDisk bool, tally history.Tall
 	since, ok := it.onMajoritySince(i)
 	if !ok {
 		return nil
+	}
+	if it.adds[i].isSet { // another attempt of the set may have a timestamp from a faster clock
+		since = since.Add(setOrderMargin)
 	}
 	for n, read := range it.reads {
 		if read.isWeak || !read.start.After(since) {
@@ -166,6 +171,9 @@ func (it *itemHistory) onMajoritySince(i int) (since time.Time, ok bool) {
 // acknowledged delete has read the counter before its call returned. A delete with an
 // unknown outcome can run as long as its request ID is valid.
 func (it *itemHistory) mayBeCanceled(add *write, read counterRead) bool {
+	if add.isSet {
+		return it.mayBeReplaced(add, read)
+	}
 	return slices.ContainsFunc(it.deletes, func(d *write) bool {
 		latest := d.end
 		if d.mayRunLate {

@@ -1,5 +1,6 @@
 // Package datatypes runs a workload on counters and sets while the caller injects faults. It then
-// checks that each increment counted exactly once, and that adds won over concurrent removes.
+// checks that each increment counted exactly once, that two sets of a counter never added up, and that
+// adds won over concurrent removes.
 package datatypes
 
 import (
@@ -284,7 +285,7 @@ func requestIDOf(written *client.Written, err error) client.RequestID {
 	return client.RequestID{}
 }
 
-// increment adds to a counter, and sometimes reads or deletes it afterward.
+// increment adds to a counter, and sometimes reads, sets or deletes it afterward.
 func (w *worker) increment(slot int) {
 	ctx := context.Background()
 	add, id := w.newWrite()
@@ -315,6 +316,8 @@ func (w *worker) increment(slot int) {
 		d, _ := w.newWrite()
 		d.strict = index%3 != 0
 		w.delete(it, d)
+	case p >= 28 && (index == 1 || index == 4): // early, so that the sets excuse few increments
+		w.raceSets(slot)
 	case p < 8: // faults are expected
 		_ = w.readCounter(ctx, w.randomPinnedClient(), it, client.One, false, client.Timeout(callTimeout))
 	case p < 16:

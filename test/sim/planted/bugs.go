@@ -123,6 +123,10 @@ var singleItemBugs = []Bug{
 		Description: "two copies of an increment both count",
 	},
 	{
+		Name: "counter-sets-add-up", DetectingTest: dataTypesTest,
+		Description: "the value of a counter's set counts like an increment",
+	},
+	{
 		Name: "tally-without-total", SwarmSeed: 25, DetectingTest: dataTypesTest,
 		Description: "a counter writer sends only its last increment",
 	},

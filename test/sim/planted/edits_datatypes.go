@@ -6,6 +6,8 @@ var dataTypeEdits = []edit{
 		`if planted.Is("fold-before-threshold") { foldCutoff = causal.NewHLC(h.Millis()-500, 0) }`),
 	insertAfter("causal/counter.go", "func newerTally(a, b Tally) Tally {",
 		`if a == b && planted.Is("sum-equal-tallies") { a.Total += b.Total }`),
+	insertAfter("causal/counter.go", "c.increments = c.increments.with(w.Tally)",
+		`if !isDelete && planted.Is("counter-sets-add-up") { return c, nil }`),
 	insertBefore("client/datatype_counter_writer.go", "w.tally.Sequence++",
 		`if planted.Is("tally-without-total") { w.tally.Total = 0 }`),
 	insertBefore("node/kv/counter_writer.go", "w.tally.Sequence++",
