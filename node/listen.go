@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -125,12 +124,15 @@ func ignoreClosed(err error) error {
 
 // selfAttributes returns the attributes that this node publishes in cluster metadata and gossip.
 func (n *Node) selfAttributes(l *listeners) metadata.NodeAttributes {
-	return metadata.NodeAttributes{
+	a := metadata.NodeAttributes{
 		ID: n.id, Name: n.cfg.Name, Zone: n.cfg.Zone, ClientAddr: l.clientAdvertise,
 		PeerAddr: l.peerAdvertise, GossipAddr: l.gossipAdvertise,
-		HTTPAddr: l.httpAdvertise, Version: cmp.Or(n.opts.EarlierVersion, Version),
-		FeatureLevel: metadata.CurrentFeatureLevel,
+		HTTPAddr: l.httpAdvertise, Version: Version, FeatureLevel: metadata.CurrentFeatureLevel,
 	}
+	if n.opts.EarlierVersion != "" {
+		a.Version, a.FeatureLevel = n.opts.EarlierVersion, metadata.BaseFeatureLevel
+	}
+	return a
 }
 
 // minFileLimit is the lower bound on the default of Options.FileLimit. It applies even if the

@@ -236,6 +236,11 @@ func (n nodeHooks) AdvertiseVersion(ctx context.Context, version string) error {
 	return n.metadataManager.SetSelf(ctx, self)
 }
 
+// MembersSupport reports whether the node knows that all members support a feature level.
+func (n nodeHooks) MembersSupport(level uint32) bool {
+	return n.metadataManager.Snapshot().MembersSupport(level)
+}
+
 // AdmitsFeatureLevel reports whether a node with the given feature level could join the cluster.
 func (n nodeHooks) AdmitsFeatureLevel(level uint32) bool {
 	other := n.metadataManager.Self()

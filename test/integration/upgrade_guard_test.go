@@ -119,6 +119,30 @@ func TestRollingUpgradeFromOldReleaseStopsAtFirstNode(t *testing.T) {
 	})
 }
 
+func TestCurrentLevelFollowsTheMembers(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newUpgradeCluster(t, previousVersion)
+		restart := func(version string, node int, wantSupport bool) {
+			c.restartAs(version, node)
+			c.WaitReady()
+			c.Settle()
+			for i := range 3 {
+				n := hooks(c.Node(i))
+				if got := n.MembersSupport(metadata.CurrentFeatureLevel); got != wantSupport {
+					t.Errorf("after %s restarts as %q, %s uses the current level: %t", c.Name(node), version, c.Name(i), got)
+				}
+				if !n.AdmitsFeatureLevel(metadata.BaseFeatureLevel) {
+					t.Errorf("%s prevents a downgrade", c.Name(i))
+				}
+			}
+		}
+		restart(thisVersion, 0, false)
+		restart(thisVersion, 1, false)
+		restart(thisVersion, 2, true)
+		restart(previousVersion, 1, false)
+	})
+}
+
 func TestForgottenOldMemberCountsAsDead(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newUpgradeCluster(t, tooOldVersion)
