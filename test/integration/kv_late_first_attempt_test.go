@@ -17,16 +17,8 @@ import (
 
 // newSplitCluster starts five nodes with the default settings, and partitions nodes 0 and 1 from the others.
 func newSplitCluster(t *testing.T) *cluster {
-	c := newCluster(t, testcluster.Options{Nodes: 5})
-	c.createBucket(&pb.Bucket{Name: "siblings"})
-	c.createBucket(&pb.Bucket{Name: "merge", Conflict: pb.ConflictPolicy_CONFLICT_POLICY_MERGE})
-	c.createBucket(&pb.Bucket{Name: "counter", Conflict: pb.ConflictPolicy_CONFLICT_POLICY_COUNTER})
-	c.Settle()
-	for _, a := range []int{0, 1} {
-		for _, b := range []int{2, 3, 4} {
-			c.CutLinkBothWays(a, b)
-		}
-	}
+	c := newProofCluster(t, 5)
+	c.split([]int{0, 1}, []int{2, 3, 4})
 	return c
 }
 
@@ -98,7 +90,6 @@ func TestLateFirstAttemptSparesLaterPut(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			testcluster.Test(t, func(t *testing.T) {
 				c := newSplitCluster(t)
-				time.Sleep(20 * time.Second) // each side detects the failure of the other
 				cases := c.forEachOverwrite(func(o *overlapCase) {
 					if err := o.sendAt(tc.retryNode, pb.Attempt_ATTEMPT_RETRY); err != nil {
 						t.Errorf("%s: %v", o.key.GetPartitionKey(), err)
@@ -163,7 +154,6 @@ func TestSlowDeleteSparesLaterPut(t *testing.T) {
 func TestLateFirstAttemptReplacesEarlierValues(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newSplitCluster(t)
-		time.Sleep(20 * time.Second)
 		for _, isSplit := range []bool{true, false} {
 			c.forEachOverwrite(func(o *overlapCase) {
 				time.Sleep(10 * time.Millisecond)

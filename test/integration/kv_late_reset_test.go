@@ -52,7 +52,6 @@ func TestLateResetSparesLaterIncrement(t *testing.T) {
 		t.Run(late.String(), func(t *testing.T) {
 			testcluster.Test(t, func(t *testing.T) {
 				c := newSplitCluster(t)
-				time.Sleep(20 * time.Second) // each side detects the failure of the other
 				sides := map[string][2]int{"minority ": {2, 0}, "majority ": {0, 2}}
 				for side, nodes := range sides {
 					c.forEachReset(side, func(o *overlapCase, _ int) {
@@ -100,7 +99,6 @@ func TestLateResetFindsOtherAttempt(t *testing.T) {
 func TestLateResetCancelsEarlierIncrements(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newSplitCluster(t)
-		time.Sleep(20 * time.Second)
 		for _, attempt := range []pb.Attempt{pb.Attempt_ATTEMPT_FIRST, pb.Attempt_ATTEMPT_RETRY} {
 			c.forEachReset(fmt.Sprint("idle ", attempt), func(o *overlapCase, value int) {
 				o.increment(0)
