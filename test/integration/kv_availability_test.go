@@ -264,7 +264,11 @@ func TestRetriesWithTwoOfFiveNodesDown(t *testing.T) {
 					o.id = requestID()
 				}
 				for i, attempt := range attempts {
-					o.wantSuccess(o.sendAt(up[i], attempt))
+					if name == "only a retry" { // no node has the write, and too few can rule it out
+						o.wantSuccess(o.promiseAt(up[i], attempt))
+					} else {
+						o.wantSuccess(o.sendAt(up[i], attempt))
+					}
 					time.Sleep(2 * time.Second)
 				}
 				o.wantContents(tc.want)

@@ -216,13 +216,15 @@ func (h *hotKeys) newWrite(item, kind string, idTime time.Time) *hotWrite {
 	w, k, o := &hotWrite{item: item, kind: kind}, key(item, ""), &pb.WriteOptions{W: levelAll}
 	if kind == "delete" {
 		w.call = &pb.SessionRequest{Body: &pb.SessionRequest_Delete{Delete: &pb.DeleteRequest{
-			Bucket: hotBucket, Key: k, Context: h.contexts[item], RequestId: id[:], Options: o,
+			Bucket: hotBucket, Key: k, Context: h.contexts[item], RequestId: id[:], Attempt: pb.Attempt_ATTEMPT_FIRST, Options: o,
 		}}}
 		return w
 	}
 	h.numPuts++
 	w.value = fmt.Sprintf(`{"n":"%d"}`, h.numPuts)
-	w.call = sessionPut(&pb.PutRequest{Bucket: hotBucket, Key: k, Value: []byte(w.value), RequestId: id[:], Options: o})
+	w.call = sessionPut(&pb.PutRequest{
+		Bucket: hotBucket, Key: k, Value: []byte(w.value), RequestId: id[:], Attempt: pb.Attempt_ATTEMPT_FIRST, Options: o,
+	})
 	if d := hotKeyTTLs[kind]; d > 0 {
 		w.call.GetPut().Ttl = ttl(d)
 	}

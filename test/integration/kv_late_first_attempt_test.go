@@ -123,15 +123,15 @@ func TestSlowDeleteSparesLaterPut(t *testing.T) {
 				c.Isolate(0)
 				options, k, id := &pb.WriteOptions{R: level, W: level}, key("k", ""), requestID()
 				send := func(node int, attempt pb.Attempt) error {
-					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+					ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 					defer cancel()
 					_, err := c.KV(node).Delete(ctx, &pb.DeleteRequest{Bucket: "b", Key: k, RequestId: id, Attempt: attempt, Options: options})
 					return err
 				}
 				var first sync.WaitGroup
 				first.Go(func() {
-					if err := send(0, pb.Attempt_ATTEMPT_FIRST); errorInfoOf(err).GetMetadata()["evicted"] == "" {
-						t.Errorf("the first attempt returned %v, want a refusal after which a client may use a new ID", err)
+					if err := send(0, pb.Attempt_ATTEMPT_FIRST); errorInfoOf(err).GetMetadata()["unproven"] == "" {
+						t.Errorf("the first attempt returned %v, want a refusal for lack of a proof", err)
 					}
 				})
 				time.Sleep(100 * time.Millisecond)
@@ -149,8 +149,8 @@ func TestSlowDeleteSparesLaterPut(t *testing.T) {
 	}
 }
 
-// A late attempt that has no retry still replaces all earlier values in a partition, however recent they are. In a
-// healthy cluster, it also replaces values that were requested after it.
+// A late attempt that has no retry replaces all values, even those that were requested after it. In a partition, it
+// needs a new promise for that.
 func TestLateFirstAttemptReplacesEarlierValues(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newSplitCluster(t)
@@ -161,7 +161,12 @@ func TestLateFirstAttemptReplacesEarlierValues(t *testing.T) {
 					o.id, o.readLevel = requestID(), levelOne // node 0 reaches only one owner
 				}
 				time.Sleep(2 * time.Second)
-				if err := o.sendAt(0, pb.Attempt_ATTEMPT_FIRST); err != nil || o.hasLaterValue() {
+				err := o.sendAt(0, pb.Attempt_ATTEMPT_FIRST)
+				if isSplit {
+					o.wantUnproven(err)
+					err = o.promiseAt(0, pb.Attempt_ATTEMPT_FIRST)
+				}
+				if err != nil || o.hasLaterValue() {
 					t.Errorf("%s, split %t: %v, and the item has %q", o.key.GetPartitionKey(), isSplit, err, o.contents())
 				}
 			})

@@ -3,7 +3,6 @@ package integration
 import (
 	"context"
 	"fmt"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -55,13 +54,9 @@ func TestLateResetSparesLaterIncrement(t *testing.T) {
 				sides := map[string][2]int{"minority ": {2, 0}, "majority ": {0, 2}}
 				for side, nodes := range sides {
 					c.forEachReset(side, func(o *overlapCase, _ int) {
-						o.wantSuccess(o.sendAt(nodes[0], pb.Attempt_ATTEMPT_RETRY))
-						time.Sleep(1100 * time.Millisecond)
+						o.wantSuccess(o.promiseAt(nodes[0], pb.Attempt_ATTEMPT_RETRY))
 						o.increment(nodes[1])
-						// After REQUEST_TOO_OLD, a node or an import would repeat a set with a new ID, and add its value twice.
-						if err := o.sendAt(nodes[1], late); !strings.Contains(fmt.Sprint(reasonOf(err), err), "QUORUM_UNAVAILABLE") {
-							t.Errorf("%s: the late attempt returned %v, want QUORUM_UNAVAILABLE", o.key.GetPartitionKey(), err)
-						}
+						o.wantUnproven(o.sendAt(nodes[1], late))
 					})
 				}
 				c.Heal()
@@ -95,7 +90,7 @@ func TestLateResetFindsOtherAttempt(t *testing.T) {
 	})
 }
 
-// A late reset that has no other attempt succeeds if fewer than W nodes are away, or if the counter is idle.
+// A late reset that has no other attempt succeeds if fewer than W nodes are away, or if it deletes an idle counter.
 func TestLateResetCancelsEarlierIncrements(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newSplitCluster(t)
@@ -105,7 +100,12 @@ func TestLateResetCancelsEarlierIncrements(t *testing.T) {
 				time.Sleep(time.Second)
 				o.id = requestID()
 				time.Sleep(2 * time.Second)
-				o.wantSuccess(o.sendAt(0, attempt))
+				if err := o.sendAt(0, attempt); value == 0 {
+					o.wantSuccess(err)
+				} else { // a set also wins over sets that it has not read
+					o.wantUnproven(err)
+					o.wantSuccess(o.promiseAt(0, attempt))
+				}
 				o.readLevel = levelOne // node 0 reaches only one owner
 				o.wantCount(value)
 			})

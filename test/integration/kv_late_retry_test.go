@@ -12,7 +12,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/testcluster"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
@@ -212,6 +214,20 @@ func (o *overlapCase) sendAt(node int, attempt pb.Attempt) error {
 	a := o.writeAttempt
 	a.node, a.attempt = node, attempt
 	return o.send(ctx, o.c, a)
+}
+
+// promiseAt is like sendAt for a client that promises, and that waits until its other attempts have expired.
+func (o *overlapCase) promiseAt(node int, attempt pb.Attempt) error {
+	promising := *o
+	promising.options = &pb.WriteOptions{R: o.options.GetR(), ExpiresMs: time.Now().Add(causal.PromiseLifetime).UnixMilli()}
+	defer time.Sleep(1001 * time.Millisecond)
+	return promising.sendAt(node, attempt)
+}
+
+func (o *overlapCase) wantUnproven(err error) {
+	if err == nil || !strings.Contains(err.Error(), coordinator.ErrUnproven.Error()) {
+		o.c.t.Errorf("%s: got %v, want a refusal for lack of a proof", o.key.GetPartitionKey(), err)
+	}
 }
 
 // contents returns the item's values, each with whether it expires.

@@ -67,8 +67,12 @@ func TestFullListOfMarksRefusesOnlyRetries(t *testing.T) {
 			_, err := db.Set(t.Context(), "default", client.NewKey("k", ""), nil, opts...)
 			return err
 		}
-		for range causal.MaxMarks {
-			must(t, set(client.RetryAttempt))
+		for range causal.MaxMarks { // the client would outwait an earlier call each time, until the marks are released
+			time.Sleep(60 * time.Millisecond)
+			c.put(0, &pb.PutRequest{
+				Key: key("k", ""), Context: []byte("*"), Attempt: pb.Attempt_ATTEMPT_RETRY,
+				Options: &pb.WriteOptions{ExpiresMs: time.Now().Add(causal.PromiseLifetime).UnixMilli()},
+			})
 		}
 		err := set(client.RetryAttempt)
 		if !errors.Is(err, client.ErrTooOld) || !errors.Is(err, client.ErrOutcomeUnknown) {
@@ -202,18 +206,17 @@ func TestRetriedDeleteOnFullDisks(t *testing.T) {
 	})
 }
 
-// A first attempt reaches a node that has missed its retry and a newer write. It must lose once its own timeout
-// has passed. Before that, it still wins, which docs/reference/edge-cases.md lists as an exception.
+// A first attempt reaches a node that has missed its retry and a newer write. It must lose, however soon it arrives.
 func TestOvertakenLWWAttempt(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Options{Nodes: 3})
 		c.createBucket(&pb.Bucket{Name: "last", Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW})
 		db := c.Client()
-		for delay, want := range map[time.Duration]string{600 * time.Millisecond: "new", 100 * time.Millisecond: "old"} {
+		for _, delay := range []time.Duration{600 * time.Millisecond, time.Millisecond} {
 			time.Sleep(30 * time.Second)
 			id, err := db.NewRequestID()
 			must(t, err)
-			k := key(want, "")
+			k := key(delay.String(), "")
 			attempt := func(a pb.Attempt) *pb.PutRequest {
 				return &pb.PutRequest{Bucket: "last", Key: k, Value: []byte("old"), RequestId: id[:], Attempt: a}
 			}
@@ -228,7 +231,7 @@ func TestOvertakenLWWAttempt(t *testing.T) {
 			cancel()
 			c.Heal()
 			time.Sleep(30 * time.Second)
-			c.checkValues(0, "last", k, want)
+			c.checkValues(0, "last", k, "new")
 		}
 	})
 }

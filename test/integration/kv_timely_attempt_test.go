@@ -14,7 +14,7 @@ import (
 )
 
 // newClusterWithOneOwner creates the last-write-wins bucket b, and stops two owners of the partition k. The
-// remaining nodes reject every first attempt that seems to have timed out.
+// remaining nodes refuse every attempt without a valid promise.
 func newClusterWithOneOwner(t *testing.T) (c *testcluster.Cluster, db *client.Client, owner int, fallbacks []int) {
 	c = testcluster.New(t, testcluster.Options{Nodes: 5})
 	db = c.Client()
@@ -58,9 +58,8 @@ func TestSloppyBatchOutlastsItsRequestIDs(t *testing.T) {
 	})
 }
 
-// A client behind a proxy does not declare its attempts, and cannot answer a refusal with a new request ID, because
-// the proxy may have repeated the request. Its batch must therefore succeed wherever its single writes would.
-func TestUndeclaredSloppyBatchIsNotRefused(t *testing.T) {
+// A batch that promises must succeed wherever its single writes would, however old its request IDs are.
+func TestPromisedSloppyBatchIsNotRefused(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c, db, owner, fallbacks := newClusterWithOneOwner(t)
 		const ms = time.Millisecond
@@ -76,10 +75,12 @@ func TestUndeclaredSloppyBatchIsNotRefused(t *testing.T) {
 					name := fmt.Sprintf("age %v, node %d, explain %t", age, node, explain)
 					kept := &pb.ItemKey{PartitionKey: partition, SortKey: []byte(name)}
 					deleted := &pb.ItemKey{PartitionKey: partition, SortKey: []byte(name + ", deleted")}
-					options := &pb.WriteOptions{Explain: explain}
+					options := func() *pb.WriteOptions {
+						return &pb.WriteOptions{Explain: explain, ExpiresMs: time.Now().Add(causal.PromiseLifetime).UnixMilli()}
+					}
 
 					puts, err := c.KV(node).BatchPut(t.Context(), &pb.BatchPutRequest{
-						Bucket: "b", Options: options, Items: []*pb.BatchPutItem{
+						Bucket: "b", Options: options(), Items: []*pb.BatchPutItem{
 							{Key: kept, Value: []byte("first"), RequestId: newID()},
 							{Key: deleted, Value: []byte("set"), RequestId: newID(), Context: []byte("*")},
 							{Key: kept, Value: []byte("last"), RequestId: newID()},
@@ -93,7 +94,7 @@ func TestUndeclaredSloppyBatchIsNotRefused(t *testing.T) {
 					}
 					time.Sleep(2 * time.Second)
 					deletes, err := c.KV(node).BatchDelete(t.Context(), &pb.BatchDeleteRequest{
-						Bucket: "b", Options: options, Items: []*pb.BatchDeleteItem{{Key: deleted, RequestId: newID()}},
+						Bucket: "b", Options: options(), Items: []*pb.BatchDeleteItem{{Key: deleted, RequestId: newID()}},
 					})
 					must(t, err)
 					if failure := deletes.GetResults()[0].GetError(); failure != nil {
