@@ -108,16 +108,21 @@ func (a attemptCase) openWarm(links ...*link) user {
 
 // callEachKind makes one call of each kind that is safe to repeat, all at once.
 func callEachKind(u user, partition string, timeout time.Duration) error {
-	options := fields{"timeout_ms": timeout.Milliseconds()}
+	return callEachKindWithin(u, partition, timeout, timeout)
+}
+
+// callEachKindWithin has a separate timeout for the writes that outwait their other attempts.
+func callEachKindWithin(u user, partition string, timeout, outwaitingTimeout time.Duration) error {
+	options, outwaiting := fields{"timeout_ms": timeout.Milliseconds()}, fields{"timeout_ms": outwaitingTimeout.Milliseconds()}
 	key := func(sort string) key { return newKey(partition, sort) }
 	increment := fields{"key": key(""), "delta": "1", "options": options}
 	return waitForAll(map[string]*call{
 		"get":    u.start("get", fields{"key": key("set"), "options": options}),
-		"set":    u.start("set", write(key("set"), "old", options)),
+		"set":    u.start("set", write(key("set"), "old", outwaiting)),
 		"put":    u.start("put", write(key("put"), "once", options)),
-		"delete": u.start("delete", fields{"key": key("delete"), "options": options}),
+		"delete": u.start("delete", fields{"key": key("delete"), "options": outwaiting}),
 		"set_many": u.start("set_many",
-			fields{"keys": []any{key("set_many")}, "values": [][]byte{[]byte("old")}, "options": options}),
+			fields{"keys": []any{key("set_many")}, "values": [][]byte{[]byte("old")}, "options": outwaiting}),
 		"counter_add": u.in("counter").start("counter_add", increment),
 		"number_add":  u.in("number").start("number_add", increment),
 	})
@@ -198,7 +203,14 @@ func testSlowReplies(a attemptCase, links ...*link) error {
 	for _, l := range links {
 		l.inject(linkFaults{replyDelay: 3 * time.Second})
 	}
-	if err := callEachKind(u, a.name, 5*time.Second); err != nil {
+	// A write that needs a proof outwaits its last attempt, counting from the node's time in the delayed reply. The
+	// libraries start attempts until that reply arrives, so such a write takes twice the delay and a second.
+	const timeout = 5 * time.Second
+	outwaitingTimeout := 2 * timeout
+	if a.driver.library == goLibrary {
+		outwaitingTimeout = timeout
+	}
+	if err := callEachKindWithin(u, a.name, timeout, outwaitingTimeout); err != nil {
 		return err
 	}
 	a.wantEachKindOnce(u, links...)

@@ -110,6 +110,13 @@ func startProxies(t *testing.T, nodes ...string) *proxies {
 	return p
 }
 
+func (p *proxies) hosts() (addresses []string) {
+	for _, server := range p.servers {
+		addresses = append(addresses, server.Listener.Addr().String())
+	}
+	return addresses
+}
+
 // stop makes a node's proxy refuse connections.
 func (p *proxies) stop(node int) {
 	_ = p.servers[node].Config.Close() // unlike the next call, it ends the requests in flight

@@ -58,10 +58,15 @@ type orphan struct {
 
 func (c *cluster) newOrphan(u user, conflict string, dead []int) orphan {
 	u = u.inNewBucket(conflict)
+	return orphan{u, c.orphanedKey(u.T, u.bucket, dead)}
+}
+
+// orphanedKey returns a new partition key whose second and third owners are the two dead nodes.
+func (c *cluster) orphanedKey(t *testing.T, bucket string, dead []int) string {
 	for {
 		name := uniqueName()
-		if owners := c.ownersOf(u.T, u.bucket, name); owners[1] == dead[0] && owners[2] == dead[1] {
-			return orphan{u, name}
+		if owners := c.ownersOf(t, bucket, name); owners[1] == dead[0] && owners[2] == dead[1] {
+			return name
 		}
 	}
 }
