@@ -13,6 +13,7 @@ const { uploadTime } = require('./retry.js');
 const LIFETIME_MS = 500;
 const MAX_LIFETIME_MS = 60_000; // nodes reject a longer one
 const MS_PER_ITEM = 1;
+const MAX_LATENCY_MS = 2000;
 const PLACEHOLDER = Buffer.from('-');
 
 /**
@@ -22,7 +23,9 @@ const PLACEHOLDER = Buffer.from('-');
  * @param {number} median The median duration of recent attempts. @param {number} factor See Outcome.
  */
 function lifetime(body, batchItems, median, factor) {
-  const usual = LIFETIME_MS + uploadTime(body) + batchItems * MS_PER_ITEM + 2 * median;
+  // A node may withhold a reply until the expiry, so an unlimited allowance could feed on itself.
+  const latency = Math.min(2 * median, MAX_LATENCY_MS);
+  const usual = LIFETIME_MS + uploadTime(body) + batchItems * MS_PER_ITEM + latency;
   return Math.floor(Math.min(usual * factor, MAX_LIFETIME_MS));
 }
 

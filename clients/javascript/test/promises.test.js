@@ -66,6 +66,7 @@ test('the lifetime grows with the request and the latency', () => {
   assert.equal(lifetime(Buffer.alloc(8 << 20), 0, 0, 1), 2500);
   assert.equal(lifetime(undefined, 1000, 0, 1), 1500);
   assert.equal(lifetime(undefined, 0, 250, 4), 4000);
+  assert.equal(lifetime(undefined, 0, 9000, 1), 2500);
   assert.equal(lifetime(undefined, 0, 0, 1024), 60_000);
 });
 

@@ -205,4 +205,5 @@ class LifetimeTest(unittest.TestCase):
         self.assertEqual(lifetime(8 << 20, 0, 0, 1), 2.5)
         self.assertEqual(lifetime(0, 1000, 0, 1), 1.5)
         self.assertEqual(lifetime(0, 0, 0.25, 4), 4)
+        self.assertEqual(lifetime(0, 0, 9, 1), 2.5)
         self.assertEqual(lifetime(0, 0, 0, 1024), 60)

@@ -15,6 +15,7 @@ BYTES_PER_SECOND = 4 << 20  # the assumed speed of an upload
 _LIFETIME_SECONDS = 0.5
 _MAX_LIFETIME_SECONDS = 60.0  # nodes reject a longer one
 _SECONDS_PER_ITEM = 0.001
+_MAX_LATENCY_SECONDS = 2.0
 
 
 def lifetime(body_bytes: int, batch_items: int, median: float, factor: float) -> float:
@@ -22,7 +23,9 @@ def lifetime(body_bytes: int, batch_items: int, median: float, factor: float) ->
 
     Any value is safe. An attempt that outlives it costs a lookup, and a lost one delays its call by it.
     """
-    usual = _LIFETIME_SECONDS + body_bytes / BYTES_PER_SECOND + batch_items * _SECONDS_PER_ITEM + 2 * median
+    # A node may withhold a reply until the expiry, so an unlimited allowance could feed on itself.
+    latency = min(2 * median, _MAX_LATENCY_SECONDS)
+    usual = _LIFETIME_SECONDS + body_bytes / BYTES_PER_SECOND + batch_items * _SECONDS_PER_ITEM + latency
     return min(usual * factor, _MAX_LIFETIME_SECONDS)
 
 
