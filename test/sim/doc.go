@@ -176,6 +176,13 @@
 // TestStrictRetries runs random faults against hot items whose sessions leave the checkers no excuse.
 // TestItemsStayDeletedAfterOutages checks deletes with the Go client and its default, sloppy quorums.
 //
+// # Late attempts
+//
+// The seeds of TestSeeds and TestRegionSeeds delay first attempts, retries, forwards and proxies' copies; see
+// [LateAttempts]. The checker "late attempts" requires that none undoes a write that began after its call had returned.
+// In seven seeds of eight, all requests arrive within ten seconds of the workload's end, so that the run gets no longer.
+// The ordinary sessions also resend acknowledged writes, which their checkers treat as delayed attempts.
+//
 // # Default settings
 //
 // Each seed of TestDefaultSeeds follows one of twelve scenarios with sloppy quorums: late attempts, retries from

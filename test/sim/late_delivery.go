@@ -14,6 +14,7 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
@@ -248,7 +249,8 @@ func (w *lateWorkload) openClient(ctx context.Context) (*client.Client, error) {
 		if err != nil {
 			return nil, err
 		}
-		proxy := grpc.NewServer(grpc.UnknownServiceHandler(lateProxy{w, i}.serve), grpc.WaitForHandlers(true))
+		proxy := grpc.NewServer(grpc.UnknownServiceHandler(lateProxy{w, i}.serve), grpc.WaitForHandlers(true),
+			grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Millisecond, PermitWithoutStream: true}))
 		go func() { _ = proxy.Serve(listener) }() // Stop waits for it
 		w.proxies, addrs, proxyAddrs[m.cfg.ClientAddr] = append(w.proxies, proxy), append(addrs, m.cfg.ClientAddr), addr
 	}

@@ -107,7 +107,7 @@ func (s *session) batchPut(ctx context.Context, keys []history.Key, from []causa
 		op.Write, op.ContextWrites, op.Blind =
 			history.IDOf(items[i].RequestID), from[i].coveredWrites, from[i].context.IsZero()
 	}
-	for i, done := range s.client.BatchPut(ctx, s.Bucket, items, s.withAttempt(s.options(), history.Refused)...) {
+	for i, done := range s.client.BatchPut(ctx, s.Bucket, items, s.withAttempt(s.options(), s.declaresRetries(), history.Refused)...) {
 		s.finishBatchedWrite(ctx, ops[i], done, items[i].RequestID, items[i].Context)
 	}
 }
@@ -128,6 +128,8 @@ func (s *session) batchDelete(ctx context.Context, deleter batchDeleter, keys []
 			continue // nothing was sent
 		}
 		ops[i].Write, ops[i].ReplacesAll = history.IDOf(id), true
+		// The client has promised, and an undeclared retry would not outwait that attempt.
+		ops[i].DeclaresRetries = s.load.opts.RetryAttempt != nil
 		s.finishBatchedWrite(ctx, ops[i], done, id, client.Context{})
 	}
 }

@@ -246,7 +246,7 @@ func (s *session) send(
 	}
 	var w *client.Written
 	once := func() (err error) {
-		options := s.withAttempt(options, op.Outcome)
+		options := s.withAttempt(options, op.DeclaresRetries, op.Outcome)
 		if op.Kind == history.Put {
 			w, err = s.client.Put(ctx, op.Key.Bucket, keyOf(op.Key), []byte(op.Value), options...)
 		} else {
@@ -301,9 +301,9 @@ func (s *session) options() []client.CallOption {
 func (s *session) declaresRetries() bool { return s.load.opts.RetryAttempt != nil && s.index%4 != 1 }
 
 // withAttempt adds the option that says whether a write is a retry, given the outcome of its earlier calls.
-func (s *session) withAttempt(o []client.CallOption, soFar history.Outcome) []client.CallOption {
+func (s *session) withAttempt(o []client.CallOption, declares bool, soFar history.Outcome) []client.CallOption {
 	switch {
-	case !s.declaresRetries():
+	case !declares:
 		return o
 	case soFar == history.Refused:
 		return append(o, s.load.opts.FirstAttempt)

@@ -28,7 +28,7 @@ var lateBugs = []Bug{
 		Description: "the Go client reports a success while the promise of a lost attempt still holds",
 	},
 	{
-		Name: "retry-not-withheld", DetectingTest: lateTest + "one_node_cut_off",
+		Name: "retry-not-withheld", DetectingTest: lateTest + "slow_clock_without_replication",
 		Description: "a node acknowledges an unpromised retry while the promise of its first attempt still holds",
 	},
 	{
