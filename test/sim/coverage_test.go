@@ -91,7 +91,7 @@ var lateMinimums, regionLateMinimums = newLateMinimums(numSampleSeeds), newLateM
 // newLateMinimums requires each kind of late request, each fate of one, and a verdict on each kind of call.
 func newLateMinimums(seeds int) minimums {
 	m := minimums{seeds: seeds, reached: map[string]int{
-		pathLateFound: 5 * seeds, pathLateLapsed: 4 * seeds, pathLateRefused: seeds / 2, pathVeryLate: seeds / 4,
+		pathLateFound: 5 * seeds, pathLateLapsed: 4 * seeds, pathLateRefused: seeds / 4, pathVeryLate: seeds / 4,
 	}}
 	for _, request := range lateRequests {
 		m.reached[pathLate(request)] = seeds

@@ -101,8 +101,9 @@ const (
 var lateRequests = []lateRequest{delayedFirst, delayedRetry, delayedForward, delayedCopy}
 
 const (
-	// numLateTrials is the number of trials in a run without partitions. They are three times as frequent during one.
-	numLateTrials = 40
+	// numLateTrials is the number of trials in a run without partitions. During one, they are more frequent by
+	// partitionBoost.
+	numLateTrials, partitionBoost = 24, 8
 	// lateCallTimeout leaves a call the time to outwait its attempts.
 	lateCallTimeout = 5 * time.Second
 	// The values and increments before the call, in it and after it.
@@ -204,9 +205,9 @@ func (w *lateWorkload) runTrials(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	rng, interval := w.plan.rng("late trials"), (w.plan.Duration-w.plan.ClientPause)/numLateTrials
-	for sleep(ctx, time.Duration(rng.ExpFloat64()*float64(interval/3))) == nil {
+	for sleep(ctx, time.Duration(rng.ExpFloat64()*float64(interval/partitionBoost))) == nil {
 		elapsed, cutOff := time.Since(w.log.start), w.in.cutOffNodes()
-		if elapsed > clientPauseStart && elapsed < clientPauseStart+w.plan.ClientPause || cutOff == nil && !oneIn(rng, 3) {
+		if elapsed > clientPauseStart && elapsed < clientPauseStart+w.plan.ClientPause || cutOff == nil && !oneIn(rng, partitionBoost) {
 			continue
 		}
 		t := w.newTrial(w.plan.rng("late trial", len(w.trials)), pick(rng, lateKinds...), cutOff)
@@ -242,6 +243,9 @@ func (w *lateWorkload) newTrial(rng *rand.Rand, kind lateKind, cutOff []int) *la
 	}
 	if cutOff != nil && !oneIn(rng, 4) {
 		t.lateNode = pick(rng, cutOff...)
+		if oneIn(rng, 3) {
+			t.options.W = replicaCountLevel(1) // a node that knows that it is alone rejects any other level at once
+		}
 	}
 	if oneIn(rng, 2) {
 		t.options.R = replicaCountLevel(1) // lets a side with one owner read before it writes
