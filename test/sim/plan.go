@@ -314,12 +314,18 @@ func (p *Plan) maxClockSkew() time.Duration {
 // clockSteps returns the periods that the plan's clock jumps affect.
 func (p *Plan) clockSteps() (steps []history.ClockStep) {
 	for _, f := range p.Faults {
-		if f.Kind == ClockJump {
-			// A slow clock revives the promises that have just expired, and the timestamps of a fast one stay ahead for a
-			// while. A node notices a larger error, or rejects all request IDs.
-			reach := min(f.Amount.Abs(), maxIsolatedClockJump)
-			steps = append(steps, history.ClockStep{From: f.At - reach, Until: f.At + f.Duration + reach, Amount: f.Amount.Abs()})
+		if f.Kind != ClockJump {
+			continue
 		}
+		step := history.ClockStep{From: f.At, Until: f.At + f.Duration, Amount: f.Amount.Abs()}
+		switch {
+		case step.Amount > maxIsolatedClockJump: // the node notices the error, or rejects all request IDs
+		case f.Amount < 0: // a slow clock revives the promises that have just expired
+			step.From -= step.Amount
+		default: // the timestamps of a fast clock stay ahead for a while
+			step.Until += step.Amount
+		}
+		steps = append(steps, step)
 	}
 	behind, ahead := p.nodeClockErrors()
 	nodes := history.Run{MaxClockSkew: ahead - behind, ClockSteps: steps}
