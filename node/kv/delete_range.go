@@ -46,12 +46,24 @@ func (s *Service) DeleteRange(ctx context.Context, req *pb.DeleteRangeRequest) (
 	if err := d.resume(req.GetResumeToken()); err != nil {
 		return nil, err
 	}
+	resp, err := d.step(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if resp.Settle == nil && d.needsPromise() {
+		resp.Settle, _ = s.settleAfter(0) // another attempt may still delete, even if this one had nothing to do
+	}
+	return resp, s.withhold(ctx, resp.Settle, nil)
+}
+
+// step performs the step that a resume token names.
+func (d *rangeDelete) step(ctx context.Context) (*pb.DeleteRangeResponse, error) {
 	switch {
 	case !d.awaitNextStep(ctx):
 		return &pb.DeleteRangeResponse{ResumeToken: d.token()}, nil
 	case d.isDone:
 		return new(pb.DeleteRangeResponse), nil
-	case d.needsExpiringToken() && s.clock.WallTime().UnixMilli() > d.expiresMillis:
+	case d.needsExpiringToken() && d.s.clock.WallTime().UnixMilli() > d.expiresMillis:
 		d.lengthenPromise()
 		return d.continueLater(), nil
 	}
@@ -194,19 +206,12 @@ func (d *rangeDelete) deletePage(ctx context.Context) (*pb.DeleteRangeResponse, 
 	if resp.Deleted, resp.Hlc = numDeleted, newest; failure == nil {
 		resp.Spared = numSpared + numChanged
 	}
-	if d.options.GetExpiresMs() != 0 && d.needsPromise() {
-		// The client must outwait its other attempts even if this one had nothing to delete. It does not know that a
-		// delete of this attempt may be outstanding too.
-		outstanding := int64(0)
-		if failure != nil && mayHaveApplied(failure) {
-			outstanding = d.options.GetExpiresMs()
-		}
-		if resp.Settle, _ = d.s.settleAfter(outstanding); settle.GetTimeMs() > resp.Settle.TimeMs {
-			resp.Settle = settle
-		}
-		settle = resp.Settle
+	resp.Settle = settle
+	if failure != nil && mayHaveApplied(failure) && batch.GetOptions().GetExpiresMs() != 0 {
+		// The client takes this attempt for answered, but one of its deletes may be outstanding.
+		resp.Settle, _ = d.s.settleAfter(batch.GetOptions().GetExpiresMs())
 	}
-	return resp, d.s.withhold(ctx, settle, nil)
+	return resp, nil
 }
 
 // countDeletes sums up the outcomes of a page. numChanged counts the linearizable items that have changed since the
