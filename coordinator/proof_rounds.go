@@ -102,17 +102,28 @@ type proofMessage struct {
 
 // askForProofs runs the lookups of the tallies, and returns the errors of the nodes.
 func (c *Coordinator) askForProofs(ctx context.Context, tallies []proofTally, ask proofAsker) (failures []error) {
-	for round := range numRounds {
-		failures = append(failures, c.askRound(ctx, round, tallies, ask)...)
+	failures, wasHurried := c.askRound(ctx, fallbackRound, true, tallies, ask)
+	ownerFailures, _ := c.askRound(ctx, ownerRound, false, tallies, ask)
+	if wasHurried { // if an owner has not answered after all, the slow fallbacks count only in a new lookup
+		for i := range tallies {
+			if tallies[i].isOpen() {
+				tallies[i].numUnseen = 0
+			}
+		}
+		c.askRound(ctx, fallbackRound, false, tallies, ask)
+		c.askRound(ctx, ownerRound, false, tallies, ask)
 	}
-	return failures
+	return append(failures, ownerFailures...)
 }
 
-// askRound counts the answers that arrive within a third of the remaining time.
-func (c *Coordinator) askRound(ctx context.Context, round int, tallies []proofTally, ask proofAsker) (failures []error) {
+// askRound counts the answers that arrive within a third of the remaining time. If mayHurry is set, it ends
+// maxFallbackWait after the owners' answers can complete every lookup.
+func (c *Coordinator) askRound(
+	ctx context.Context, round int, mayHurry bool, tallies []proofTally, ask proofAsker,
+) (failures []error, wasHurried bool) {
 	messages := addressProofMessages(round, tallies)
-	if len(messages) == 0 {
-		return nil
+	if len(messages) == 0 || ctx.Err() != nil {
+		return nil, false
 	}
 	ctx, cancel := withLookupTimeout(ctx, 3)
 	defer cancel()
@@ -125,7 +136,7 @@ func (c *Coordinator) askRound(ctx context.Context, round int, tallies []proofTa
 	}
 	var enough <-chan time.Time
 	for n := 0; n < len(messages) && anyTally(tallies, (*proofTally).isOpen); n++ {
-		if round == fallbackRound && enough == nil && !anyTally(tallies, (*proofTally).needsFallbacks) {
+		if mayHurry && enough == nil && !anyTally(tallies, (*proofTally).needsFallbacks) {
 			enough = time.After(maxFallbackWait)
 		}
 		select {
@@ -138,12 +149,12 @@ func (c *Coordinator) askRound(ctx context.Context, round int, tallies []proofTa
 				tallies[tally].count(round, m.node, m.replies[i])
 			}
 		case <-enough:
-			return failures
+			return failures, true
 		case <-ctx.Done():
-			return failures
+			return failures, false
 		}
 	}
-	return failures
+	return failures, false
 }
 
 // addressProofMessages builds one message for each node that a round asks.

@@ -40,7 +40,7 @@ type LookupRequest struct {
 	ID      causal.RequestID
 	Attempt causal.Attempt
 	Policy  causal.Policy
-	// SkipMark keeps the replica from marking the ID.
+	// SkipMark is set in the lookup of a proof, for which the replica does not mark the ID.
 	SkipMark bool
 	// IsTouch is set if the write is a touch, whose ID a replica keeps only in its request log.
 	IsTouch bool

@@ -191,6 +191,13 @@ func (l *requestLog) lookupTouch(it *itemUpdate, id causal.RequestID) causal.Loo
 	return causal.LookupUnseen
 }
 
+// mayHave reports whether the log has id, or may have lost it.
+func (l *requestLog) mayHave(it *itemUpdate, id causal.RequestID) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.hasLocked(loggedItemOf(it).request(id)) || l.mayLackLocked(id)
+}
+
 // mayLackLocked reports whether id is older than the part of the log that is complete.
 func (l *requestLog) mayLackLocked(id causal.RequestID) bool {
 	if l.clock != nil { // the node may have started with a clock that was far ahead

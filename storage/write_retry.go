@@ -16,6 +16,8 @@ type LookupRequest struct {
 	MayMark bool
 	// IsTouch is set if the write is a touch, whose ID is only in the request log.
 	IsTouch bool
+	// MayHaveHandedOff is set if this node is a fallback, and the caller relies on LookupUnseen for a proof.
+	MayHaveHandedOff bool
 }
 
 // Lookup reports whether the replica has received a write. Unless the write was replaced or may have been, it
@@ -60,6 +62,10 @@ func (s *Store) answerLookup(it *itemUpdate, r *LookupRequest) (answer causal.Lo
 	live, known := state.FindRequest(r.ID)
 	if answer = causal.LookupApplied; !known {
 		answer = s.engine.requests.lookup(it, r.Policy, state, r.ID)
+	}
+	// A write that has lost a merge is only in the log, so the owners did not learn of it when the item was handed off.
+	if answer == causal.LookupUnseen && r.MayHaveHandedOff && r.Policy == causal.LastWriteWins && s.engine.requests.mayHave(it, r.ID) {
+		return causal.LookupInconclusive, false
 	}
 	// A live version gets a second dot too, if replicas reject the first as too old.
 	mayGetNewDot := answer == causal.LookupUnseen || live != nil

@@ -114,7 +114,7 @@ func promiseOf(w *write, attempt pb.Attempt, from origin) causal.Promise {
 
 // withAttempt returns a copy of a forwarded write that declares a retry, or has an expiry, or both.
 func withAttempt(m *peerpb.Forward, isRetry bool, expiresMillis int64) *peerpb.Forward {
-	m = proto.CloneOf(m) // an earlier attempt may still be reading it
+	m = cloneSharingValue(m) // an earlier attempt may still be reading it
 	if put := m.GetPut(); put != nil && isRetry {
 		put.Attempt = pb.Attempt_ATTEMPT_RETRY
 	} else if deleted := m.GetDelete(); deleted != nil && isRetry {
@@ -124,4 +124,19 @@ func withAttempt(m *peerpb.Forward, isRetry bool, expiresMillis int64) *peerpb.F
 		mutableOptions(m).ExpiresMs = expiresMillis
 	}
 	return m
+}
+
+// cloneSharingValue is like proto.CloneOf, but does not copy the value of a put.
+func cloneSharingValue(m *peerpb.Forward) *peerpb.Forward {
+	put := m.GetPut()
+	if put == nil {
+		return proto.CloneOf(m)
+	}
+	return &peerpb.Forward{
+		BucketId: m.BucketId, Priority: m.Priority, InBatch: m.InBatch, OnlyPromised: m.OnlyPromised,
+		Request: &peerpb.Forward_Put{Put: &pb.PutRequest{
+			Bucket: put.Bucket, Key: put.Key, Value: put.Value, Context: put.Context, RequestId: put.RequestId,
+			Options: proto.CloneOf(put.Options), Ttl: put.Ttl, Attempt: put.Attempt,
+		}},
+	}
 }

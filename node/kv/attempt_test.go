@@ -5,6 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/peerpb"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -98,5 +101,23 @@ func TestIncrementsWithOtherSettingsHaveTheirOwnQueue(t *testing.T) {
 		if vary(varied); incrementQueueKeyOf(varied) == incrementQueueKeyOf(plain) {
 			t.Errorf("%s: the increments share a queue", name)
 		}
+	}
+}
+
+func TestCloneSharingValueKeepsEveryField(t *testing.T) {
+	put := &pb.PutRequest{
+		Bucket: "b", Key: new(pb.ItemKey), Value: []byte("v"), Context: []byte("c"), RequestId: []byte("id"),
+		Options: &pb.WriteOptions{ExpiresMs: 1}, Ttl: new(pb.TimeToLive), Attempt: pb.Attempt_ATTEMPT_FIRST,
+	}
+	m := &peerpb.Forward{Request: &peerpb.Forward_Put{Put: put}, BucketId: 1, Priority: true, InBatch: true, OnlyPromised: true}
+	for _, message := range []protoreflect.Message{m.ProtoReflect(), put.ProtoReflect()} {
+		for i, fields := 0, message.Descriptor().Fields(); i < fields.Len(); i++ {
+			if f := fields.Get(i); !message.Has(f) && f.ContainingOneof() == nil && f.Name() != "node_writer" { // of increments
+				t.Errorf("the test does not cover %s", f.FullName())
+			}
+		}
+	}
+	if got := cloneSharingValue(m); !proto.Equal(got, m) || got.GetPut().GetOptions() == put.GetOptions() {
+		t.Errorf("got %v, want a copy of %v", got, m)
 	}
 }

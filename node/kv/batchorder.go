@@ -2,6 +2,7 @@ package kv
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"slices"
 
@@ -125,9 +126,10 @@ func (b *writeBatch) validateRepeatedPuts(
 // runDeferred completes the puts that orderPuts deferred. All other puts must be complete.
 func (b *writeBatch) runDeferred(ctx context.Context, order putOrder, put func(int) *peerpb.Forward) {
 	for _, round := range order.rounds {
+		unsettled := b.s.withhold(ctx, b.settle(), nil) // an unanswered forward of an earlier put could undo a later one
 		for _, pair := range round {
 			b.outcomes[pair.later].deferred = false
-			if err := b.outcomes[pair.earlier].err; blocksLaterPuts(err) {
+			if err := cmp.Or(unsettled, b.outcomes[pair.earlier].err); blocksLaterPuts(err) {
 				b.outcomes[pair.later].err = err
 			}
 		}

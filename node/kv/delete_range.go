@@ -194,6 +194,7 @@ func (d *rangeDelete) deletePage(ctx context.Context) (*pb.DeleteRangeResponse, 
 	switch {
 	case failure == nil:
 		d.position, d.isDone = page.LastKey, page.Done
+		d.shortenPromise(d.s.clock.WallTime())
 	case d.needsExpiringToken() && rpcerr.From(failure).IsUnproven():
 		d.lengthenPromise()
 	case numDeleted == 0:

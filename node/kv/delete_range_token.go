@@ -21,7 +21,7 @@ type rangeProgress struct {
 	// expiresMillis is the Unix time until which the deletes of a page may take effect, or 0 if the token promises nothing.
 	// It never decreases, so it also covers the earlier tokens. Only a token with an expiry has the fields below.
 	expiresMillis int64
-	// numDoublings is how often a page has outlasted its promise.
+	// numDoublings is how often the lifetime of the promise has been doubled for slow pages.
 	numDoublings uint8
 	// isDone is set after the last page.
 	isDone bool
@@ -34,6 +34,14 @@ func (p *rangeProgress) renewPromise(from time.Time) {
 
 func (p *rangeProgress) lengthenPromise() {
 	p.numDoublings = min(p.numDoublings+1, maxPromiseDoublings)
+}
+
+// shortenPromise undoes one doubling if a page has ended in the first quarter of its promise, because the last one is
+// waited for.
+func (p *rangeProgress) shortenPromise(now time.Time) {
+	if p.numDoublings > 0 && time.UnixMilli(p.expiresMillis).Sub(now) > (causal.PromiseLifetime<<p.numDoublings)*3/4 {
+		p.numDoublings--
+	}
 }
 
 // The sizes of the fields that precede the position in a token.

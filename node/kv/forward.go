@@ -318,9 +318,10 @@ func (s *Service) coordinateWithToken(
 	if err != nil {
 		return nil, err
 	}
+	w.isForwarded = true
 	resp, err := workers.Await(func(done func(*pb.PutResponse, error)) {
 		s.coordinator.StartPut(ctx, s.putRequest(w),
-			func(res coordinator.PutResult, err error) { s.finishPut(ctx, w, res, err, done) })
+			func(res coordinator.PutResult, err error) { s.finishPut(ctx, w, res, err, 0, done) })
 	})
 	if w.Write.Tombstone {
 		return &peerpb.ForwardReply{Response: &peerpb.ForwardReply_Delete{Delete: putToDeleteResponse(resp)}}, err

@@ -27,7 +27,8 @@ func TestTransactionStepEncoding(t *testing.T) {
 		},
 	}
 	for field, value := range reflect.ValueOf(want.Change).Fields() {
-		if value.IsZero() && field.IsExported() { // the proposer sets the other fields
+		// The proposer sets the unexported fields, and a transaction acquires no lease.
+		if value.IsZero() && field.IsExported() && field.Name != "LeaseHolder" {
 			t.Errorf("the test does not cover Change.%s", field.Name)
 		}
 	}

@@ -75,7 +75,7 @@ func (s *Service) reportSuccess(
 	ctx context.Context, w *write, resp *pb.PutResponse, lostForward int64, done func(*pb.PutResponse, error),
 ) {
 	mustWait := false
-	if w.Write.Proof.Effect != causal.NoEffect {
+	if w.Write.Proof.Effect != causal.NoEffect && !w.isForwarded {
 		resp.Settle, mustWait = s.settleAfter(s.outstandingExpiry(w, resp, lostForward))
 	}
 	if !mustWait || w.inBatch {

@@ -385,3 +385,34 @@ func TestExpiryInTheWrongUnitIsRejected(t *testing.T) {
 		}
 	})
 }
+
+// A write loses to a concurrent one on the fallbacks that acknowledge it, so their hints tell the owners nothing of it.
+func TestLateAttemptOfAWriteThatLostOnFallbacks(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newProofCluster(t, 5)
+		loser := provenAttempt{provenWrite: provenWrite{"put", "lww"}, key: key("k", ""), attempt: pb.Attempt_ATTEMPT_FIRST}
+		owners, fallbacks := c.Owners("lww", loser.key.GetPartitionKey())
+		c.split(owners, fallbacks)
+		c.SetDistance(fallbacks[:1], fallbacks[1:], 40*time.Millisecond)
+		loser.id = requestID()
+		var winner sync.WaitGroup
+		winner.Go(func() {
+			time.Sleep(5 * time.Millisecond)
+			if err := c.writeOther(fallbacks[1], loser, earlierValue); err != nil {
+				t.Error(err)
+			}
+		})
+		_, err := c.sendAttempt(fallbacks[0], loser)
+		must(t, err)
+		winner.Wait()
+		c.Heal()
+		c.Eventually("the fallbacks hand off the item", func() bool {
+			return c.replicaState(fallbacks[0], "lww", loser.key).IsEmpty() && c.replicaState(fallbacks[1], "lww", loser.key).IsEmpty()
+		})
+		must(t, c.writeOther(owners[0], loser, laterValue))
+		loser.attempt = pb.Attempt_ATTEMPT_RETRY
+		if _, err := c.sendAttempt(owners[0], loser); errorInfoOf(err).GetMetadata()["unproven"] == "" || !c.keepsLaterWrite(loser) {
+			t.Errorf("the late attempt returned %v, and the later write remains: %t", err, c.keepsLaterWrite(loser))
+		}
+	})
+}
