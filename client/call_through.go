@@ -11,7 +11,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Through returns a Client that sends every call over conn, without retries. It is intended for
+// Through returns a Client that sends every call over conn. It makes no retries, except that it
+// resends a write whose promise has expired before a node could apply it. It is intended for
 // programs that run a node in the same process, such as the web console. The connection is
 // responsible for routing, encryption and authentication, which the Client otherwise handles. The
 // returned Client does not need to be closed.
@@ -23,6 +24,7 @@ func Through(conn grpc.ClientConnInterface) *Client {
 	o.maxAttempts, o.tls = 1, &tls.Config{MinVersion: tls.VersionTLS13}
 	c := newClient(o, []string{localAddr})
 	c.ctx, c.stop = context.Background(), func() {}
+	c.minUnprovenAttempts = maxGatewayAttempts
 	e := &endpoint{addr: localAddr, kv: pb.NewKVClient(conn), cluster: pb.NewClusterClient(conn)}
 	e.sessionGuarantees = pb.NewGuaranteesClient(conn)
 	e.transactions = pb.NewTransactionsClient(conn)
