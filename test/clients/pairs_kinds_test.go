@@ -235,15 +235,11 @@ func releaseLeases(c *cell) {
 	}
 }
 
-// checkReleased requires that every release has taken effect. An abandoned attempt of the acquisition that arrives
-// after it takes the lease again, with a new token; see docs/reference/edge-cases.md#retries.
+// checkReleased requires that every release has taken effect, and that no abandoned acquisition has undone it.
 func checkReleased(c *cell) {
-	numAbandoned := c.countAttempts(func(a recordedAttempt) bool { return a.Reason == "ABANDONED" })
 	for i, now := range c.holders() {
-		if was := c.held[i]; now != nil && was != nil && now.Holder == was.Holder && now.Token > was.Token && numAbandoned > 0 {
-			numAbandoned--
-		} else if now != nil {
-			c.Errorf("%s: after the release of %v, the holder is %v", c.Name(), was, now)
+		if now != nil {
+			c.Errorf("%s: after the release of %v, the holder is %v", c.Name(), c.held[i], now)
 		}
 	}
 }

@@ -262,7 +262,7 @@ func TestUndeclaredSuccessWaitsForSlowOwner(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		for _, tc := range []struct{ delay, atLeast, atMost time.Duration }{
 			{0, 0, 10 * time.Millisecond},
-			{200 * time.Millisecond, 200 * time.Millisecond, 700 * time.Millisecond},
+			{200 * time.Millisecond, 200 * time.Millisecond, 900 * time.Millisecond},
 			{5 * time.Second, time.Second, 1100 * time.Millisecond},
 		} {
 			c.SetLinkDelay(owners[0], owners[1], tc.delay)

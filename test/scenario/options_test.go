@@ -76,8 +76,8 @@ var dataMethodOptions = map[string]string{
 	"BatchPut":    withAttempt + commonWriteOptions + conditionOptions + ttlOptions,
 	"BatchSet":    withAttempt + commonWriteOptions + conditionOptions + ttlOptions + "R",
 	"Update":      inSession + getOptions + commonWriteOptions + ttlOptions + "WithRequestID WithAttempt",
-	"Touch":       getOptions + commonWriteOptions + "WithRequestID",
-	"Persist":     getOptions + commonWriteOptions + "WithRequestID",
+	"Touch":       getOptions + commonWriteOptions + "WithRequestID ~WithAttempt",
+	"Persist":     getOptions + commonWriteOptions + "WithRequestID ~WithAttempt",
 
 	"Counter.Add":         inSession + "W Consistency Sloppy Strict WithDurability WithExplain WithRequestID",
 	"Counter.SendTally":   inSession + "W Consistency Sloppy Strict WithDurability WithExplain",
