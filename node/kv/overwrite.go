@@ -3,6 +3,7 @@ package kv
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/starling-db/starling/causal"
@@ -74,13 +75,16 @@ func (s *Service) readNeedsLookup(w *write, state causal.State) bool {
 	return state.ChangedSince(w.Write.RequestID.Millis() - 2*s.clock.MaxOffset().Milliseconds())
 }
 
+var errTouchUnproven = fmt.Errorf("the item has changed since this touch was first sent, and while a member runs 0.8, %w",
+	coordinator.ErrUnproven)
+
 // proveRead proves that w's call was still open after the read that returned state. If it finds another attempt of w
 // instead, it adds the state of a replica that has received that attempt.
 func (s *Service) proveRead(ctx context.Context, w *write, state causal.State) (_ causal.State, found bool, _ error) {
 	if w.TTLUpdate.IsTouch() {
 		// Nodes of 0.8 keep no record of a touch, so a change of the item is the only sign that its call may have returned.
 		if !w.Write.Proof.Holds(s.clock.WallTime()) && state.ChangedSince(w.Write.RequestID.Millis()+1) {
-			return state, false, coordinator.ErrUnproven
+			return state, false, errTouchUnproven
 		}
 		return state, false, nil
 	}

@@ -416,3 +416,50 @@ func TestLateAttemptOfAWriteThatLostOnFallbacks(t *testing.T) {
 		}
 	})
 }
+
+// A member of 0.8 does not log touches, so no lookup can prove one.
+func TestTouchBesideAnEarlierRelease(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newUpgradeCluster(t, previousVersion)
+		c.restartAs("", 0)
+		c.WaitReady()
+		a := provenAttempt{provenWrite: provenWrite{"touch", "default"}, key: key("k", "")}
+		must(t, c.writeOther(0, a, earlierValue))
+		a.id = requestID()
+		time.Sleep(time.Second)
+		_, err := c.sendAttempt(0, a)
+		must(t, err)
+		must(t, c.writeOther(0, a, laterValue))
+		if _, err := c.sendAttempt(0, a); errorInfoOf(err).GetMetadata()["unproven"] == "" || !c.keepsLaterWrite(a) {
+			t.Errorf("the late touch returned %v, and the later one remains: %t", err, c.keepsLaterWrite(a))
+		}
+		a.id, a.options = requestID(), &pb.WriteOptions{ExpiresMs: time.Now().Add(causal.PromiseLifetime).UnixMilli()}
+		time.Sleep(10 * time.Millisecond)
+		must(t, c.writeOther(0, a, laterValue))
+		if _, err := c.sendAttempt(0, a); err != nil || c.keepsLaterWrite(a) {
+			t.Errorf("a touch with a promise returned %v, or had no effect", err)
+		}
+	})
+}
+
+// An unanswered forward of a key's first put must expire before the batch's next put of that key takes its timestamp.
+func TestRepeatedKeyOutwaitsUnansweredForward(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c, k := newProofCluster(t, 5), key("k", "")
+		owners, fallbacks := c.Owners("lww", k.GetPartitionKey())
+		c.SetDistance(fallbacks[:1], owners[1:], 10*time.Millisecond)
+		time.Sleep(10 * time.Second)
+		c.SetLinkDelay(fallbacks[0], owners[0], 800*time.Millisecond)
+		batch := &pb.BatchPutRequest{Bucket: "lww"}
+		for _, value := range []string{"first", "last"} {
+			keep := &pb.TimeToLive{Kind: &pb.TimeToLive_None{}, Keep: new(pb.KeepTimeToLive)}
+			batch.Items = append(batch.Items, &pb.BatchPutItem{Key: k, Value: []byte(value), Ttl: keep})
+		}
+		start := time.Now()
+		reply, err := c.KV(fallbacks[0]).BatchPut(t.Context(), batch)
+		must(t, err)
+		if last := causal.HLC(reply.GetResults()[1].GetOk().GetDot().GetHlc()).Time().Sub(start); last < time.Second {
+			t.Errorf("the last put has a timestamp %v after the start, when the first could still get a later one: %v", last, reply)
+		}
+	})
+}
