@@ -73,8 +73,8 @@ type workloadProcess struct {
 	cmd         *exec.Cmd
 	stdin       io.Closer
 	historyFile string
-	// allowsRefusedRetries accepts a write that ends with coordinator.ErrRetryUnverifiable. Its outcome is
-	// then unknown, and the checkers judge it as such.
+	// allowsRefusedRetries accepts a write that ends with coordinator.ErrRetryUnverifiable or ErrUnproven. Its
+	// outcome is then unknown, and the checkers judge it as such.
 	allowsRefusedRetries bool
 
 	numSucceeded atomic.Int64  // operations that succeeded
@@ -165,7 +165,8 @@ func (l *workloadProcess) finish(t *testing.T) *history.Run {
 	}
 	if l.allowsRefusedRetries {
 		l.failureLines = slices.DeleteFunc(l.failureLines, func(line string) bool {
-			return strings.HasPrefix(line, "gave up") && strings.Contains(line, coordinator.ErrRetryUnverifiable.Error())
+			return strings.HasPrefix(line, "gave up") &&
+				(strings.Contains(line, coordinator.ErrRetryUnverifiable.Error()) || strings.Contains(line, coordinator.ErrUnproven.Error()))
 		})
 	}
 	l.reportFailures(t.Errorf)

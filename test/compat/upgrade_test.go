@@ -93,7 +93,8 @@ func TestRollingUpgradeBesideDeadNode(t *testing.T) {
 		c := proctest.New(t, proctest.Options{Name: "degraded", Nodes: 5, Binary: earlier.starling})
 		l := startLoads(t, c, earlier)
 		// With one owner dead and another just restarted, too few owners remember an item's overwritten request
-		// IDs. See TestRetryBesideDeadAndRestartedOwnersIsRefused in test/integration.
+		// IDs. See TestRetryBesideDeadAndRestartedOwnersIsRefused in test/integration. The retries of 0.8 promise
+		// nothing, so those two nodes can also keep them from a proof.
 		l.nonLinearizable.allowsRefusedRetries = true
 		l.awaitProgress(t)
 		const dead = 4
