@@ -455,6 +455,7 @@ func TestRepeatedKeyOutwaitsUnansweredForward(t *testing.T) {
 			keep := &pb.TimeToLive{Kind: &pb.TimeToLive_None{}, Keep: new(pb.KeepTimeToLive)}
 			batch.Items = append(batch.Items, &pb.BatchPutItem{Key: k, Value: []byte(value), Ttl: keep})
 		}
+		time.AfterFunc(100*time.Millisecond, func() { c.SetLinkDelay(fallbacks[0], owners[0], 0) }) // only the first put is delayed
 		start := time.Now()
 		reply, err := c.KV(fallbacks[0]).BatchPut(t.Context(), batch)
 		must(t, err)
