@@ -9,7 +9,7 @@ import "time"
 // A write that begins after the return then has a higher timestamp, and is not among the versions that the attempt has
 // read. The node first fixes the effect, and then obtains one of two proofs:
 //
-//   - A promise that has not expired. Whoever sent the attempt withholds the call's success until the promise has
+//   - A promise that has not expired. The sender of the attempt withholds the call's success until the promise has
 //     expired on every node's clock.
 //   - A lookup, which shows that too few nodes have the write for any attempt to have been acknowledged.
 //

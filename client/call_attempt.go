@@ -96,7 +96,7 @@ func declareRetry[R proto.Message](ctx context.Context, request R) R {
 	return request
 }
 
-// attemptOptions returns the wire options of the attempt with the context ctx, for a request that each attempt builds anew.
+// attemptOptions returns the wire options of the attempt with the context ctx, for a request that each attempt rebuilds.
 func (o *callOptions) attemptOptions(ctx context.Context, datacenter string) *pb.WriteOptions {
 	options := o.writeOptionsProto(datacenter)
 	options.ExpiresMs = historyOf(ctx).expiresMillis

@@ -13,9 +13,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Whoever may have another attempt outstanding withholds the success until that attempt's promise has expired on every
-// clock (see causal.Proof). A client that promises waits by itself, as pb.Settle tells it. This file has the waits of
-// the node.
+// A client or node that may have another attempt outstanding withholds the success until that attempt's promise has
+// expired on every clock (see causal.Proof). A client that promises waits by itself, as pb.Settle tells it. This file has
+// the waits of the node.
 
 // errStillWithheld is the error of a request whose deadline comes before the end of such a wait.
 var errStillWithheld = &rpcerr.Fault{

@@ -22,7 +22,7 @@ var lateBugs = []Bug{
 		Name: "forwarder-renews-promise", DetectingTest: defaultSeed(4),
 		Description: "a node forwards a client's expired attempt with a new promise",
 	},
-	// Whoever may have another attempt outstanding withholds the success.
+	// A client or node that may have another attempt outstanding withholds the success.
 	{
 		Name: "client-does-not-wait", DetectingTest: lateTest + "one_node_cut_off",
 		Description: "the Go client reports a success while the promise of a lost attempt still holds",
