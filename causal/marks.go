@@ -124,9 +124,11 @@ func droppedVersions(s, merged State) (out []droppedVersion) {
 		prunable := v.Past.vectorEntry(checkpointCutoffActor) // inheriting these entries would undo their pruning
 		out = append(out, droppedVersion{v, Past{
 			vector: slices.DeleteFunc(slices.Clone(v.Past.vector), func(d Dot) bool {
-				return d.Actor.Reserved() || d.HLC <= prunable
+				return d.Actor.Reserved() && d.Actor != optimisticActor || d.HLC <= prunable
 			}),
-			requestIDs: intersectionOfIDs(v.Past.requestIDs, merged.Marks),
+			requestIDs: slices.DeleteFunc(slices.Clone(v.Past.requestIDs), func(id RequestID) bool {
+				return !merged.IsMarked(id) && v.Past.vectorEntry(pinActor(id)) == 0 // a pinned ID stands for a dot
+			}),
 		}})
 	}
 	return out
