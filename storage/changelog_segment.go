@@ -37,7 +37,6 @@ const (
 	maxSegmentEntries = 1 << 20
 	// maxRetainedRecordBytes limits the total size of the encoded records that segments keep in
 	// memory for the archiver (segmentEntry.record). It is enough for a second or two of writes.
-	// Most of this memory is shared with the item cache.
 	maxRetainedRecordBytes = 32 << 20
 	// segmentShards is the number of shards per segment. Sharding reduces lock contention.
 	segmentShards = 16
@@ -397,8 +396,8 @@ func (sl *BackupChangeLog) addEntry(ch *recordChange, own bool) {
 		key: ch.dbKey, token: binary.BigEndian.Uint64(ch.dbKey[9:]), processID: ch.processID,
 		extraState: ch.removedState,
 	}
-	if own && !ch.skipCache && ch.hasRecord() && !needsScan && sl.retainedBytes.Load() < maxRetainedRecordBytes {
-		n.record = ch.value()
+	if own && !ch.skipCache && !needsScan && sl.retainedBytes.Load() < maxRetainedRecordBytes {
+		n.record = ch.record
 		sl.retainedBytes.Add(int64(len(n.record)))
 	}
 	sh.entries = append(sh.entries, n)

@@ -52,14 +52,16 @@ type recordChange struct {
 	// was written twice is often written again, and each write first reads the record.
 	existed bool
 	// referenced is the CLOCK reference bit of the new cache entry.
-	referenced bool
+	referenced  bool
+	isOverwrite bool // see itemUpdate
 	// leafDelta is the change to the item's Merkle leaf.
 	leafDelta Leaf
 	cacheEntry
 	// BackupChangeLog uses these fields for continuous backup: the item's key, the ID of the process
-	// that made the change (0 if the change need not be archived), and the previous state of a
-	// removed item.
+	// that made the change (0 if the change need not be archived), the previous state of a
+	// removed item, and the encoded record if it outlives the batch.
 	dbKey        []byte
+	record       []byte
 	processID    uint64
 	removedState *causal.State
 

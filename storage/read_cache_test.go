@@ -51,6 +51,9 @@ func (s *testStore) checkCache(t testing.TB) (cached int) {
 			if k.hasRecord() && !bytes.Equal(value, k.value()) {
 				t.Errorf("key %x: the %d cached bytes differ from the database", k.key(), len(k.value()))
 			}
+			if r, _ := decodeRecord(k.key(), value); k.hasSummary() && !bytes.Equal(newSummaryEntry(k.key(), &r, k.digest).keyAndRecord, k.keyAndRecord) {
+				t.Errorf("key %x: the cached summary differs from the database", k.key())
+			}
 			if r, err := decodeRecord(k.key(), value); err != nil || r.state.Digest() != k.digest {
 				t.Errorf("key %x: digest %v kept, record %+v, %v", k.key(), k.digest, r, err)
 			}

@@ -26,10 +26,10 @@ func (s *Store) RecordSize(k Key) int {
 		return 0
 	}
 	defer e.ops.exit()
-	key := AppendKey(make([]byte, 0, 128), k)
-	if size, ok := e.cache.recordSize(stripeIndex(k.Token), key); ok {
+	if size, ok := s.CachedRecordSize(k); ok {
 		return size
 	}
+	key := AppendKey(make([]byte, 0, 128), k)
 	// isAbsent normally requires the item's latch. Without the latch, it can miss a concurrent
 	// write. That is acceptable here, because the lookup below can miss such a write too.
 	if e.keyFilter.Load().isAbsent(key) {
@@ -46,9 +46,10 @@ func (s *Store) RecordSize(k Key) int {
 	return r.valueSize()
 }
 
-// CachedRecordSize is like RecordSize for an item in the cache, and never blocks.
+// CachedRecordSize is like RecordSize for an item whose record or summary is cached, and never blocks.
 func (s *Store) CachedRecordSize(k Key) (size int, cached bool) {
-	return s.engine.cache.recordSize(stripeIndex(k.Token), AppendKey(make([]byte, 0, 128), k))
+	slot := s.engine.cache.peek(stripeIndex(k.Token), AppendKey(make([]byte, 0, 128), k))
+	return slot.fullRecordSize(), len(slot.value()) > 0
 }
 
 // readsAfterRefusal is the number of a bucket's reads that check the size first after one was refused.
