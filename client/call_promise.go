@@ -44,6 +44,8 @@ type promise struct {
 	kind   promiseKind
 	// followsEarlierCall is true if the caller has declared a retry.
 	followsEarlierCall bool
+	// namesExpiry is true for a write that replaces all versions. A node skips its read only if the attempt names an expiry.
+	namesExpiry bool
 	// numUnproven counts the attempts that have expired before a node could apply them.
 	numUnproven uint8
 	// baseLifetime is the lifetime that the request's size and distance need. margin adds to it.
@@ -109,9 +111,12 @@ func (p *retryState) promiseAttempt(ctx context.Context, h *attemptHistory, now 
 		}
 	}
 	isFirst := w != nil && !h.maybeApplied && !p.call.maybeSentBefore()
+	isImplied := isFirst && pr.kind != promiseOfCaller && t.expires <= w.id.DefaultExpiry()+impliedExpirySlackMillis
+	if isImplied {
+		t.expires = w.id.DefaultExpiry()
+	}
 	switch {
-	case isFirst && pr.kind != promiseOfCaller && t.expires <= w.id.DefaultExpiry()+impliedExpirySlackMillis:
-		t.expires = w.id.DefaultExpiry() // ATTEMPT_FIRST implies it, and empty options are cheaper to encode
+	case isImplied && !pr.namesExpiry: // ATTEMPT_FIRST implies it, and empty options are cheaper to encode
 	case pr.options != nil && !h.isRepeat:
 		pr.options.ExpiresMs = t.expires
 	default:

@@ -224,8 +224,8 @@ func TestPromptWriteWaitsForNothing(t *testing.T) {
 		attempts := p.run(generatedID, nil)
 		p.wantLifetimes(attempts, 500)
 		p.wantNoWait(attempts[0])
-		if (p.name == "put" || p.name == "delete") && attempts[0].options.GetExpiresMs() != 0 {
-			p.Errorf("%s sent an expiry that its request ID implies", p.name)
+		if named := attempts[0].options.GetExpiresMs() != 0; p.name == "put" && named || p.name == "delete" && !named {
+			p.Errorf("%s has named its expiry: %t; only a write that can be optimistic needs to", p.name, named)
 		}
 	})
 }

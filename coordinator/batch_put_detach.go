@@ -94,13 +94,21 @@ func (b *inflightBatchPut) handOver(r *inflightPut, w *batchedWrite, replica int
 // forwardAnswer passes an owner's answer to a detached write. The answer does not say why the owner
 // rejected a write, so such a write is sent again by itself.
 func (b *inflightBatchPut) forwardAnswer(m *batchMessage, waiter answerWaiter) {
+	if m.err == nil && m.outcomes[waiter.position] == WriteConfirmed {
+		waiter.done(ErrConfirmed)
+		return
+	}
 	if m.err != nil || m.stored(waiter.position) {
 		waiter.done(m.err)
 		return
 	}
 	s, settings := m.writes[waiter.position].state, &b.req.settings
+	stored := &s.Version
+	if settings.Optimistic { // a later set of the batch may have taken its place
+		stored = &s.State.Versions[0]
+	}
 	b.c.replicas.Write(b.msgCtx, m.to, WriteRequest{
 		Item: s.Item, Group: settings.Group, Policy: settings.Policy, State: s.State, Sync: settings.Sync,
-		Epoch: settings.Epoch, NewVersionHLC: s.Version.Dot.HLC, WantsMissingMarks: true,
+		Epoch: settings.Epoch, NewVersionHLC: stored.Dot.HLC, WantsMissingMarks: true, WantsConfirmation: settings.Optimistic,
 	}, waiter.done)
 }

@@ -94,6 +94,9 @@ type QuorumError struct {
 
 // Error formats the kind, the counts and the causes.
 func (e *QuorumError) Error() string {
+	if errors.Is(e.Err, errNotCompleted) {
+		return fmt.Sprintf("%s: outcome unknown: %v", e.Op, e.Err)
+	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s: %v (", e.Op, e.Kind)
 	if e.Datacenter != "" {

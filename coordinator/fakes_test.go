@@ -182,6 +182,7 @@ func (noopMetrics) RecordRefusedRetry()          {}
 func (noopMetrics) RecordHedgedRead()            {}
 func (noopMetrics) RecordFallbackWrite()         {}
 func (noopMetrics) RecordSharedOperation(string) {}
+func (noopMetrics) RecordOptimisticSet(bool)     {}
 func (noopMetrics) RecordWriteGroup(int)         {}
 func (noopMetrics) RecordUngroupedWrite(string)  {}
 func (noopMetrics) RecordPaxosRound(bool)        {}

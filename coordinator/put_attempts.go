@@ -16,6 +16,10 @@ func (c *Coordinator) coordinatePut(ctx context.Context, req PutRequest, done fu
 		c.coordinateSessionPut(ctx, req, done)
 		return
 	}
+	if req.isOptimistic() && req.begun == nil && !c.AllowsOptimism(&req) {
+		c.readAndPut(ctx, req, done)
+		return
+	}
 	if req.PreRead != nil {
 		state, err := req.PreRead.ReadBeforeWrite(ctx)
 		if err != nil {
@@ -90,6 +94,7 @@ func (p *putAttempts) onOutcome(result PutResult, err error) {
 		p.unknownOutcomeErr, p.req.Write.Attempt = q, causal.DeclaredRetry
 	}
 	switch {
+	case p.req.SetReader != nil && p.continueSet(result, err):
 	case err == nil && len(result.missingMarks) > 0:
 		written := result // capturing result would move it to the heap for every write
 		p.c.spawn(func() { p.c.spreadMarks(p.ctx, p.req, written, p.reply) })

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/bits"
@@ -64,12 +65,18 @@ func (c *Coordinator) relayTimeout(epoch *ring.Epoch, relay ring.NodeID) time.Du
 func (c *Coordinator) relayWrite(
 	ctx context.Context, to ring.NodeID, req WriteRequest, timeout time.Duration, done func(error),
 ) {
-	w := &relayedMessage[struct{}]{c: c, ctx: ctx, size: int64(req.State.Size())}
-	w.done = func(_ struct{}, err error) { done(err) }
-	w.send = func(via ring.NodeID, replied func(struct{}, error)) {
+	w := &relayedMessage[error]{c: c, ctx: ctx, size: int64(req.State.Size())} // the reply is nil or ErrConfirmed
+	w.done = func(confirmation, err error) { done(cmp.Or(err, confirmation)) }
+	w.send = func(via ring.NodeID, replied func(confirmation, err error)) {
 		req := req
 		req.RelayVia = via
-		c.replicas.Write(ctx, to, req, func(err error) { replied(struct{}{}, err) })
+		c.replicas.Write(ctx, to, req, func(err error) {
+			if err == ErrConfirmed {
+				replied(err, nil)
+			} else {
+				replied(nil, err)
+			}
+		})
 	}
 	w.start(req.RelayVia, timeout)
 }

@@ -35,6 +35,9 @@ const (
 	// The state is stored. In addition, the replica counts toward read quorums and holds no version
 	// other than the new one.
 	WriteOutcome_WRITE_OUTCOME_ONLY_VERSION WriteOutcome = 2
+	// The state is an optimistic set, and is stored. In addition, the replica is an owner that knows of no data that it
+	// lacks, and held nothing that the set has not replaced.
+	WriteOutcome_WRITE_OUTCOME_CONFIRMED WriteOutcome = 3
 )
 
 // Enum value maps for WriteOutcome.
@@ -43,11 +46,13 @@ var (
 		0: "WRITE_OUTCOME_UNSPECIFIED",
 		1: "WRITE_OUTCOME_STORED",
 		2: "WRITE_OUTCOME_ONLY_VERSION",
+		3: "WRITE_OUTCOME_CONFIRMED",
 	}
 	WriteOutcome_value = map[string]int32{
 		"WRITE_OUTCOME_UNSPECIFIED":  0,
 		"WRITE_OUTCOME_STORED":       1,
 		"WRITE_OUTCOME_ONLY_VERSION": 2,
+		"WRITE_OUTCOME_CONFIRMED":    3,
 	}
 )
 
@@ -2573,7 +2578,9 @@ func (x *WriteState) GetTouchId() []byte {
 type WriteStateReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The request IDs that the receiver has marked, and that the state has replaced but not marked.
-	MissingMarks  [][]byte `protobuf:"bytes,1,rep,name=missing_marks,json=missingMarks,proto3" json:"missing_marks,omitempty"`
+	MissingMarks [][]byte `protobuf:"bytes,1,rep,name=missing_marks,json=missingMarks,proto3" json:"missing_marks,omitempty"`
+	// As in `WRITE_OUTCOME_CONFIRMED`.
+	Confirmed     bool `protobuf:"varint,2,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2613,6 +2620,13 @@ func (x *WriteStateReply) GetMissingMarks() [][]byte {
 		return x.MissingMarks
 	}
 	return nil
+}
+
+func (x *WriteStateReply) GetConfirmed() bool {
+	if x != nil {
+		return x.Confirmed
+	}
+	return false
 }
 
 // WriteBatch is a WriteState for up to 1,000 items of one bucket, all of which the receiver owns.
@@ -3024,7 +3038,9 @@ func (x *RelayState) GetTo() []byte {
 type RelayStateReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The other owner's reply to a VoteItem.
-	Vote          *VoteItemReply `protobuf:"bytes,1,opt,name=vote,proto3" json:"vote,omitempty"`
+	Vote *VoteItemReply `protobuf:"bytes,1,opt,name=vote,proto3" json:"vote,omitempty"`
+	// As in `WriteStateReply`.
+	Confirmed     bool `protobuf:"varint,2,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3064,6 +3080,13 @@ func (x *RelayStateReply) GetVote() *VoteItemReply {
 		return x.Vote
 	}
 	return nil
+}
+
+func (x *RelayStateReply) GetConfirmed() bool {
+	if x != nil {
+		return x.Confirmed
+	}
+	return false
 }
 
 // ReadState requests an item's state or its digest.
@@ -4077,7 +4100,10 @@ type Forward struct {
 	// The write is an item of a client's batch.
 	InBatch bool `protobuf:"varint,12,opt,name=in_batch,json=inBatch,proto3" json:"in_batch,omitempty"`
 	// The write may take effect only until `WriteOptions.expires_ms`, because its other attempts have other request IDs.
-	OnlyPromised  bool `protobuf:"varint,11,opt,name=only_promised,json=onlyPromised,proto3" json:"only_promised,omitempty"`
+	OnlyPromised bool `protobuf:"varint,11,opt,name=only_promised,json=onlyPromised,proto3" json:"only_promised,omitempty"`
+	// For a set, or a delete without a context, in a siblings bucket: 1 if the receiver must find the versions to replace,
+	// 3 if the context comes from the sender's read of a majority, and 2 if it comes from a weaker read. Otherwise 0.
+	Basis         uint32 `protobuf:"varint,10,opt,name=basis,proto3" json:"basis,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4215,6 +4241,13 @@ func (x *Forward) GetOnlyPromised() bool {
 		return x.OnlyPromised
 	}
 	return false
+}
+
+func (x *Forward) GetBasis() uint32 {
+	if x != nil {
+		return x.Basis
+	}
+	return 0
 }
 
 type isForward_Request interface {
@@ -10702,9 +10735,10 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\vpredecessor\x18\t \x01(\fR\vpredecessor\x12/\n" +
 	"\x13coordinator_process\x18\n" +
 	" \x01(\x06R\x12coordinatorProcess\x12\x19\n" +
-	"\btouch_id\x18\v \x01(\fR\atouchId\"6\n" +
+	"\btouch_id\x18\v \x01(\fR\atouchId\"T\n" +
 	"\x0fWriteStateReply\x12#\n" +
-	"\rmissing_marks\x18\x01 \x03(\fR\fmissingMarks\"\xee\x02\n" +
+	"\rmissing_marks\x18\x01 \x03(\fR\fmissingMarks\x12\x1c\n" +
+	"\tconfirmed\x18\x02 \x01(\bR\tconfirmed\"\xee\x02\n" +
 	"\n" +
 	"WriteBatch\x12\x1b\n" +
 	"\tbucket_id\x18\x01 \x01(\x06R\bbucketId\x12\f\n" +
@@ -10742,9 +10776,10 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\n" +
 	"RelayState\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\fR\x06digest\x12\x0e\n" +
-	"\x02to\x18\x02 \x01(\fR\x02to\"A\n" +
+	"\x02to\x18\x02 \x01(\fR\x02to\"_\n" +
 	"\x0fRelayStateReply\x12.\n" +
-	"\x04vote\x18\x01 \x01(\v2\x1a.starling.v1.VoteItemReplyR\x04vote\"\xd7\x03\n" +
+	"\x04vote\x18\x01 \x01(\v2\x1a.starling.v1.VoteItemReplyR\x04vote\x12\x1c\n" +
+	"\tconfirmed\x18\x02 \x01(\bR\tconfirmed\"\xd7\x03\n" +
 	"\tReadState\x12,\n" +
 	"\x04item\x18\x01 \x01(\v2\x18.starling.v1.ItemAddressR\x04item\x12\x1f\n" +
 	"\vdigest_only\x18\x02 \x01(\bR\n" +
@@ -10839,7 +10874,7 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\tRangeItem\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\fR\x05state\x12\x12\n" +
-	"\x04late\x18\x03 \x01(\bR\x04late\"\xc6\x04\n" +
+	"\x04late\x18\x03 \x01(\bR\x04late\"\xdc\x04\n" +
 	"\aForward\x12+\n" +
 	"\x03put\x18\x01 \x01(\v2\x17.starling.v1.PutRequestH\x00R\x03put\x124\n" +
 	"\x06delete\x18\x02 \x01(\v2\x1a.starling.v1.DeleteRequestH\x00R\x06delete\x124\n" +
@@ -10855,7 +10890,9 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\vnode_writer\x18\r \x01(\bR\n" +
 	"nodeWriter\x12\x19\n" +
 	"\bin_batch\x18\f \x01(\bR\ainBatch\x12#\n" +
-	"\ronly_promised\x18\v \x01(\bR\fonlyPromisedB\t\n" +
+	"\ronly_promised\x18\v \x01(\bR\fonlyPromised\x12\x14\n" +
+	"\x05basis\x18\n" +
+	" \x01(\rR\x05basisB\t\n" +
 	"\arequest\"\x8f\x01\n" +
 	"\x11GuaranteedForward\x12#\n" +
 	"\rsession_token\x18\x01 \x01(\tR\fsessionToken\x12*\n" +
@@ -11403,11 +11440,12 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\x12WakePublisherReply\x12#\n" +
 	"\ris_publishing\x18\x01 \x01(\bR\fisPublishing\x12\x1d\n" +
 	"\n" +
-	"write_rate\x18\x02 \x01(\x01R\twriteRate*g\n" +
+	"write_rate\x18\x02 \x01(\x01R\twriteRate*\x84\x01\n" +
 	"\fWriteOutcome\x12\x1d\n" +
 	"\x19WRITE_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14WRITE_OUTCOME_STORED\x10\x01\x12\x1e\n" +
-	"\x1aWRITE_OUTCOME_ONLY_VERSION\x10\x02*R\n" +
+	"\x1aWRITE_OUTCOME_ONLY_VERSION\x10\x02\x12\x1b\n" +
+	"\x17WRITE_OUTCOME_CONFIRMED\x10\x03*R\n" +
 	"\bVoteKind\x12\x19\n" +
 	"\x15VOTE_KIND_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11VOTE_KIND_PREPARE\x10\x01\x12\x14\n" +

@@ -11,8 +11,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/node"
 )
 
 // metricSum returns the sum of a metric over all nodes and labels.
@@ -62,10 +64,20 @@ func (c *apiCaller) putTogether(bucket string, n int, owned bool) (keys []string
 	return keys
 }
 
+// newTickingAPI starts requests at whole ticks. In fake time, they would otherwise never arrive together.
+func newTickingAPI(backend *node.APIBackend) http.Handler {
+	const tick = 10 * time.Millisecond
+	api := New(backend)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		time.Sleep(time.Until(time.Now().Truncate(tick).Add(tick)))
+		api.ServeHTTP(w, r)
+	})
+}
+
 // Concurrent puts form groups, on the node that receives them or on the owners to which it forwards them.
 func TestConcurrentPutsAreGrouped(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
-		c := newCaller(t, testcluster.New(t, testcluster.Options{Nodes: 5, API: New, MemoryLimit: 1 << 30}), nil)
+		c := newCaller(t, testcluster.New(t, testcluster.Options{Nodes: 5, API: newTickingAPI, MemoryLimit: 1 << 30}), nil)
 		const n, maxAttempts = 32, 50
 		for _, policy := range []string{"siblings", "lww"} {
 			c.do("PUT "+policy, `{"conflict":"`+policy+`"}`).want(201)

@@ -76,7 +76,7 @@ func (s *Service) classifyAttempt(w *write, attempt pb.Attempt, from origin) {
 	}
 }
 
-// effectOf returns the part of w that its coordinator must prove. See also resolveWildcardContext.
+// effectOf returns the part of w that its coordinator must prove. See also submitOverwrite.
 func (s *Service) effectOf(w *write) causal.Effect {
 	switch {
 	case w.TTLUpdate.IsTouch() && !s.membersProveAttempts():
@@ -133,7 +133,7 @@ func cloneSharingValue(m *peerpb.Forward) *peerpb.Forward {
 		return proto.CloneOf(m)
 	}
 	return &peerpb.Forward{
-		BucketId: m.BucketId, Priority: m.Priority, InBatch: m.InBatch, OnlyPromised: m.OnlyPromised,
+		BucketId: m.BucketId, Priority: m.Priority, InBatch: m.InBatch, OnlyPromised: m.OnlyPromised, Basis: m.Basis,
 		Request: &peerpb.Forward_Put{Put: &pb.PutRequest{
 			Bucket: put.Bucket, Key: put.Key, Value: put.Value, Context: put.Context, RequestId: put.RequestId,
 			Options: proto.CloneOf(put.Options), Ttl: put.Ttl, Attempt: put.Attempt,

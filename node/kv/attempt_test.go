@@ -109,7 +109,7 @@ func TestCloneSharingValueKeepsEveryField(t *testing.T) {
 		Bucket: "b", Key: new(pb.ItemKey), Value: []byte("v"), Context: []byte("c"), RequestId: []byte("id"),
 		Options: &pb.WriteOptions{ExpiresMs: 1}, Ttl: new(pb.TimeToLive), Attempt: pb.Attempt_ATTEMPT_FIRST,
 	}
-	m := &peerpb.Forward{Request: &peerpb.Forward_Put{Put: put}, BucketId: 1, Priority: true, InBatch: true, OnlyPromised: true}
+	m := &peerpb.Forward{Request: &peerpb.Forward_Put{Put: put}, BucketId: 1, Priority: true, InBatch: true, OnlyPromised: true, Basis: 1}
 	for _, message := range []protoreflect.Message{m.ProtoReflect(), put.ProtoReflect()} {
 		for i, fields := 0, message.Descriptor().Fields(); i < fields.Len(); i++ {
 			if f := fields.Get(i); !message.Has(f) && f.ContainingOneof() == nil && f.Name() != "node_writer" { // of increments

@@ -110,7 +110,7 @@ func (f *putForwarder) nextAttempt(
 ) (_ *peerpb.Forward, expiresMillis int64) {
 	w, promised := f.write, int64(0)
 	isRetry = isRetry || w.Write.Attempt == causal.DeclaredRetry
-	if proof := &w.Write.Proof; proof.Effect == causal.TimestampEffect || w.PreRead != nil {
+	if proof := &w.Write.Proof; proof.Effect == causal.TimestampEffect || w.PreRead != nil || w.Write.Basis == causal.StoredState {
 		switch expiresMillis = proof.ExpiresMillis; {
 		case proof.Promise == causal.OwnPromise:
 			// This node does the waiting, so it renews the promise, and doubles it after each refusal.
@@ -319,6 +319,13 @@ func (s *Service) coordinateWithToken(
 		return nil, err
 	}
 	w.isForwarded = true
+	switch basis := causal.Basis(m.GetBasis()); basis {
+	case causal.PartialRead, causal.MajorityRead:
+		// The sender has fixed the effect, so it does not outwait this forward, and the promise cannot prove a completion.
+		w.Write.Basis, w.Write.Proof.Promise = basis, causal.Unpromised
+	case causal.StoredState:
+		w.Write.Basis = basis
+	}
 	resp, err := workers.Await(func(done func(*pb.PutResponse, error)) {
 		s.coordinator.StartPut(ctx, s.putRequest(w),
 			func(res coordinator.PutResult, err error) { s.finishPut(ctx, w, res, err, 0, done) })

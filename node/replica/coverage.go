@@ -50,3 +50,10 @@ func (r *replica) HasCompleteData(epoch *ring.Epoch, bucket uint64, group int, t
 	incomplete, err := r.checkCoverage(epoch, bucket, epoch.PartitionOf(token), group, watermarks)
 	return err == nil && !incomplete
 }
+
+// mayConfirm reports whether this node owns an item and knows of no data that it lacks, so that it may confirm an optimistic
+// set. Call it before the write.
+func (r *replica) mayConfirm(epoch *ring.Epoch, bucket uint64, group int, token uint64) bool {
+	return !r.awaitsHints() && epoch.IsOwner(epoch.PartitionOf(ring.Token(token)), group, r.self) &&
+		r.HasCompleteData(epoch, bucket, group, ring.Token(token))
+}

@@ -27,6 +27,9 @@ func NewService(r *Replicas) *Service { return &Service{r} }
 // writeAckReply acknowledges a write. It is never modified, so all requests share it.
 var writeAckReply = &peerpb.PeerReply{Body: &peerpb.PeerReply_Write{Write: &peerpb.WriteStateReply{}}}
 
+// writeConfirmedReply is the equivalent for an optimistic set that this node confirms.
+var writeConfirmedReply = &peerpb.PeerReply{Body: &peerpb.PeerReply_Write{Write: &peerpb.WriteStateReply{Confirmed: true}}}
+
 // ServeWrites merges the writes and hint handoffs that arrived in one transport frame, with one
 // storage batch and one fsync.
 func (s *Service) ServeWrites(ctx context.Context, from transport.Peer, reqs []*transport.Request) {
@@ -51,6 +54,8 @@ func (s *Service) ServeWrites(ctx context.Context, from transport.Peer, reqs []*
 			switch missing, lacksMarks := errors.AsType[*coordinator.MissingMarksError](err); {
 			case lacksMarks:
 				pending[i].Reply(missingMarksReply(missing))
+			case err == coordinator.ErrConfirmed:
+				pending[i].Reply(writeConfirmedReply)
 			case err != nil:
 				pending[i].Fail(rpcerr.ToPeer(err))
 			case pending[i].Message.GetHandoff() != nil:
@@ -90,6 +95,7 @@ func (s *Service) decodeWrite(m *peerpb.PeerRequest) (coordinator.WriteRequest, 
 	if out.State, err = s.decodeWrittenState(encoded); err != nil {
 		return out, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "invalid item state: %v", err)
 	}
+	out.WantsConfirmation = out.NewVersionHLC != 0 && len(out.State.Versions) == 1 && out.State.Versions[0].IsOptimistic()
 	return out, nil
 }
 

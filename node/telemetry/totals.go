@@ -115,6 +115,13 @@ func (m *Metrics) SharedTotals() map[string]int {
 	return totals
 }
 
+// OptimisticTotals returns the numbers of optimistic sets since the node started.
+func (m *Metrics) OptimisticTotals() (confirmed, unconfirmed int) {
+	forEachMetric(m.confirmedSets, func(d *dto.Metric) { confirmed = int(d.GetCounter().GetValue()) })
+	forEachMetric(m.unconfirmedSets, func(d *dto.Metric) { unconfirmed = int(d.GetCounter().GetValue()) })
+	return confirmed, unconfirmed
+}
+
 // GroupTotals returns the number of grouped writes since the node started, and that of ungrouped writes by reason.
 func (m *Metrics) GroupTotals() (grouped int, ungrouped map[string]int) {
 	ungrouped = map[string]int{}

@@ -316,8 +316,9 @@ func TestMessagesOnHealthyCluster(t *testing.T) {
 			{"get", 1, func(k client.Key) error { return callError(db.Get(ctx, "", k)) }},
 			{"get at R = 1", 0, func(k client.Key) error { return callError(db.Get(ctx, "", k, client.R(client.One))) }},
 			{"query", 1, func(k client.Key) error { return firstPageError(db.Query(ctx, "", k.Partition, client.Range{})) }},
-			{"set", 3, func(k client.Key) error { return callError(db.Set(ctx, "", k, nil)) }},
-			{"delete", 3, func(k client.Key) error { return callError(db.Delete(ctx, "", k)) }},
+			{"set", 2, func(k client.Key) error { return callError(db.Set(ctx, "", k, nil)) }},
+			{"set that names R", 3, func(k client.Key) error { return callError(db.Set(ctx, "", k, nil, client.R(client.Quorum))) }},
+			{"delete", 2, func(k client.Key) error { return callError(db.Delete(ctx, "", k)) }},
 			{"get of a deleted item", 1, func(k client.Key) error { return callError(db.Get(ctx, "", k)) }},
 		} {
 			var counts []int

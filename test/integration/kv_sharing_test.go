@@ -21,10 +21,11 @@ func (c *cluster) delayAnswers(d time.Duration) {
 
 func (c *cluster) numShared(kind string) int { return c.Node(0).Metrics().SharedTotals()[kind] }
 
+// newHotSet returns a set that reads first, because it names its R.
 func newHotSet(timeout time.Duration) *pb.SessionRequest {
 	value := make([]byte, 1<<10)
 	_, _ = rand.Read(value) // never fails
-	call := sessionPut(&pb.PutRequest{Key: key("hot", ""), Value: value, Context: []byte("*")})
+	call := sessionPut(&pb.PutRequest{Key: key("hot", ""), Value: value, Context: []byte("*"), Options: &pb.WriteOptions{R: levelQuorum}})
 	call.TimeoutUs = uint64(timeout.Microseconds())
 	return call
 }

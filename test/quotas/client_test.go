@@ -155,7 +155,8 @@ func TestLeasesPassExhaustedAllowances(t *testing.T) {
 		for node := range c.Size() {
 			kv, large := c.kv("app", node), &pb.ItemKey{PartitionKey: fmt.Append(nil, node)}
 			must(kv.Put(ctx, &pb.PutRequest{Key: large, Value: make([]byte, 900_000)}))
-			must(kv.Delete(ctx, &pb.DeleteRequest{Key: large}))
+			readsFirst := &pb.WriteOptions{R: &pb.Consistency{Kind: &pb.Consistency_Level{Level: pb.Level_LEVEL_QUORUM}}}
+			must(kv.Delete(ctx, &pb.DeleteRequest{Key: large, Options: readsFirst}))
 		}
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 		defer cancel()

@@ -129,7 +129,9 @@ func newCluster(p *Plan, t *trace) (*cluster, error) {
 		// A tap could fail a compressed request only by resetting its connection.
 		m.cfg.PeerCompression = !p.hasFault(StalledRangeDrop) && !p.hasFault(StalledTransfer)
 		m.cfg.CacheBytes, m.cfg.MemTableBytes, m.cfg.ItemCacheBytes = 1<<20, config.Bytes(p.MemTableBytes), 1<<20
-		if p.hasLargeItemCache() {
+		if p.SummarizesItems {
+			m.cfg.ItemCacheBytes = 3 << 20
+		} else if p.hasLargeItemCache() {
 			m.cfg.ItemCacheBytes = 16 << 20 // the smaller cache admits no linearizable item
 		}
 		m.cfg.DrainTimeout = 5 * time.Second

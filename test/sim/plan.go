@@ -75,6 +75,8 @@ type Plan struct {
 	Healing *Healing
 	// MaxLatchesPerPart, if not zero, makes the stores split their batches.
 	MaxLatchesPerPart int
+	// SummarizesItems makes the item caches admit the summary of a padded value, but not the value.
+	SummarizesItems bool
 	// FillsCache makes the run begin with overwrites of items that the item caches have evicted.
 	FillsCache bool
 	// ReuseAt, if not zero, is the time at which a bucket is dropped and created again.
@@ -117,6 +119,10 @@ type Session struct {
 	MaxAttempts int
 	// OmitsAttempt keeps the session from saying which attempts are retries, like a program for release 0.5.
 	OmitsAttempt bool
+	// PromisesSets makes a direct session promise on sets and on deletes without a context, so that they can be optimistic.
+	PromisesSets bool
+	// PadsValues makes the values large enough for the item cache to summarize them.
+	PadsValues bool
 	// DeletesAtOne lets a direct delete without a context do with the answer of one owner.
 	DeletesAtOne bool
 	// ClockOffset is the error of the clock from which the session's request IDs have their time.
@@ -472,6 +478,9 @@ func (p *Plan) addSets() {
 	}
 	for i := range p.Sessions {
 		p.Sessions[i].ActionWeights[set] = pick(rng, 0, 1, 4)
+	}
+	for i := range p.Sessions {
+		p.Sessions[i].PromisesSets = !oneIn(rng, 3)
 	}
 }
 

@@ -38,6 +38,8 @@ const (
 	pathBatchRun        = "batch: run with batch sessions"
 	pathBatchWrite      = "batch: WriteBatch request"
 	pathClientRead      = "read coordinated by a client"
+	pathConfirmedSet    = "optimistic set: confirmed"
+	pathUnconfirmedSet  = "optimistic set: unconfirmed"
 	pathConversion      = "encryption: node converted"
 	pathKeyChange       = "encryption: key changed"
 	pathCrash           = "node crashed"
@@ -123,6 +125,9 @@ func (c *cluster) collectMetrics(n *node.Node) {
 	for kind, count := range n.Metrics().SharedTotals() {
 		c.coverage.Reach(pathShared(kind), count)
 	}
+	confirmed, unconfirmed := n.Metrics().OptimisticTotals()
+	c.coverage.Reach(pathConfirmedSet, confirmed)
+	c.coverage.Reach(pathUnconfirmedSet, unconfirmed)
 	matches, mismatches := n.Metrics().LeafHashTotals()
 	c.coverage.Reach(pathLeafMatch, matches)
 	c.coverage.Reach(pathLeafMismatch, mismatches)

@@ -134,6 +134,8 @@ type session struct {
 
 	// promises gives each direct attempt a new expiry. Only scripts set it, and they do the waiting.
 	promises bool
+	// waitsForPromises is the equivalent for one call, which does the waiting itself.
+	waitsForPromises bool
 
 	touches     []touch
 	maxReplicas int // the bucket's largest N in the plan
@@ -318,7 +320,7 @@ func (s *session) newPut(key history.Key) *history.Op {
 	s.numValues++
 	op := s.newOp(history.Put, key)
 	op.Value = fmt.Sprintf("v%d-%d", s.index, s.numValues)
-	if s.UseDatacenterLevels && s.numValues%3 == 0 {
+	if s.UseDatacenterLevels && s.numValues%3 == 0 || s.PadsValues {
 		op.Value += strings.Repeat("~", relayedValueBytes)
 	}
 	return op
@@ -331,7 +333,9 @@ func (s *session) delete(key history.Key, from causalContext) {
 // write issues a new write and saves it for a later resend.
 func (s *session) write(op *history.Op, from causalContext) {
 	id := s.prepareWrite(op, from)
+	s.waitsForPromises = s.PromisesSets && op.ReplacesAll && op.DeclaresRetries && s.bucket.Policy == history.Siblings
 	s.send(op, id, from.token)
+	s.waitsForPromises = false // a resend promises nothing
 	s.saveForResend(oldWrite{op: *op, id: id, context: from.token})
 }
 
@@ -414,7 +418,16 @@ func (s *session) takeOldWrite() oldWrite {
 // send retries a write until its outcome is known or no attempts remain.
 func (s *session) send(op *history.Op, id causal.RequestID, token []byte) {
 	s.log.Begin(op)
-	w, err := s.retry(op, func(ctx context.Context) (*pb.PutResponse, error) { return s.sendOnce(ctx, op, id, token) })
+	var lostUntil time.Time
+	w, err := s.retry(op, func(ctx context.Context) (*pb.PutResponse, error) {
+		sent := time.Now()
+		w, err := s.sendOnce(ctx, op, id, token)
+		if err != nil && s.waitsForPromises && s.libraryClient == nil {
+			lostUntil = sent.Add(causal.PromiseLifetime + maxClockOffset + time.Millisecond)
+		}
+		return w, err
+	})
+	time.Sleep(time.Until(lostUntil))
 	s.finishWrite(op, w, err)
 }
 
@@ -457,7 +470,7 @@ func (s *session) sendOnce(
 	}
 	kv := s.kv()
 	o := &pb.WriteOptions{W: s.consistencyLevel(op.Quorum), Mode: quorumMode(op.Strict), Explain: s.rng.IntN(3) == 0}
-	if s.promises {
+	if s.promises || s.waitsForPromises {
 		o.ExpiresMs = newExpiry()
 	}
 	key := keyOf(op.Key)

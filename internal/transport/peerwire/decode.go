@@ -125,7 +125,9 @@ func decodeReply(b []byte) (m *peerpb.PeerReply) {
 			body  peerpb.PeerReply_Write
 			write peerpb.WriteStateReply
 		}
-		r.FailUnless(len(r.ReadBytes()) == 0)
+		in := r.ReadNested()
+		in.BoolField(2, &alloc.write.Confirmed)
+		r.EndNested(&in)
 		m, alloc.m.Body, alloc.body.Write = &alloc.m, &alloc.body, &alloc.write
 	case r.ConsumeBytesTag(11):
 		var alloc struct {

@@ -147,6 +147,7 @@ func encodePeerReply(w *wire.Writer, m *peerpb.PeerReply) {
 		encodeCompareItemsReply(w, compared)
 	case write != nil:
 		w.PrependRaw(write.Unknown())
+		w.BoolField(2, write.Confirmed)
 		w.PrependHeader(10, end)
 	default:
 		w.PrependRaw(read.Unknown())

@@ -62,7 +62,7 @@ const (
 
 // Bugs lists all planted bugs.
 var Bugs = slices.Concat(singleItemBugs, spanBugs, lagBugs, regionBugs, rangeDeleteBugs, commitBugs, schemaBugs, cloneBugs,
-	expiryBugs, scarcityBugs, healingBugs, batchBugs, leafHashBugs, retryBugs, lateBugs, defaultBugs,
+	expiryBugs, scarcityBugs, healingBugs, batchBugs, leafHashBugs, retryBugs, lateBugs, setBugs, defaultBugs,
 	sharingBugs, ownerBugs)
 
 var expiryBugs = []Bug{

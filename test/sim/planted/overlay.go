@@ -45,7 +45,7 @@ func Overlay(root string) (overlay.Files, error) {
 		replicationEdits, dataTypeEdits, antiEntropyEdits, rebalanceEdits, paxosEdits, historyEdits, guaranteeEdits,
 		indexEdits, spanEdits, lagEdits, regionEdits, rangeDeleteEdits, backupEdits, commitEdits, schemaEdits,
 		cloneEdits, expiryEdits, scarcityEdits, healingEdits, batchEdits, leafHashEdits, dynamoDBEdits, retryEdits,
-		lateEdits, defaultEdits, sharingEdits, ownerEdits, invariantEdits,
+		lateEdits, setEdits, defaultEdits, sharingEdits, ownerEdits, invariantEdits,
 	))
 	if err != nil {
 		return nil, fmt.Errorf("update the anchor in test/sim/planted: %w", err)

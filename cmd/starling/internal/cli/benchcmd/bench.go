@@ -57,7 +57,7 @@ func New(env *cmdenv.Env) *cobra.Command {
 
 ` + workloadsHelp() + `
 
-An update overwrites an item; in a siblings bucket, it reads the item first. A read-modify-write
+An update overwrites an item; in a siblings bucket, it is a set. A read-modify-write
 counts as one operation. A scan reads 1 to 100 items of one partition key. Values are random bytes.
 Workload d uses the latest distribution, which favors the newest items. The others use zipfian,
 which favors a few hot items. The uniform distribution chooses all items equally often.
