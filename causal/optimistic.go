@@ -1,6 +1,7 @@
 package causal
 
 import (
+	"cmp"
 	"errors"
 	"time"
 )
@@ -94,6 +95,11 @@ type Completion struct {
 	IsProven bool
 	// Stored is the dot under which this attempt has stored the set, or zero.
 	Stored Dot
+	// StoredAt, if not zero, is the coordinator's clock after a majority of the owners had acknowledged Stored. Their
+	// replies have advanced it past every write that was acknowledged before the set began.
+	StoredAt HLC
+	// HasWaited is set once concurrent sets have had the time to make their own completions.
+	HasWaited bool
 }
 
 // isHeir reports whether v is certainly a version of the set with the given ID, or has replaced one.
@@ -146,20 +152,22 @@ func (c *Completion) Missed(s State, id RequestID, offset time.Duration) (missed
 	}
 	// A timestamp can be one offset ahead of its node's clock, and that clock one more ahead of another.
 	margin, isLive := 2*offset.Milliseconds(), heirs.newest.RequestID == id
+	latestMillis := cmp.Or(c.StoredAt.Millis(), heirs.optimisticMillis+margin) // of a write that has preceded the set
 	for _, v := range s.Versions {
+		if !isLive && v.Past.vectorEntry(displacedActor(id)) != 0 && v.RequestID.Millis() <= latestMillis {
+			return nil, ErrCompletionBlocked // it has replaced the set on behalf of another, and may be the earlier write
+		}
 		wasRead := c.Read.Covers(v.Dot) || c.Read.HasRequestID(v.RequestID)
 		isOnlyHeir := heirs.count == 1 && v.Dot == heirs.newest.Dot
-		if !wasRead || isOnlyHeir || c.isHeir(&v, id) || v.RequestID.Millis() > heirs.optimisticMillis+margin {
+		if !wasRead || isOnlyHeir || c.isHeir(&v, id) || v.RequestID.Millis() > latestMillis {
 			continue
 		}
 		if !isLive && c.mayBeHeir(&v, id) { // with a slow clock in the request ID, it may also precede the set
 			return nil, ErrCompletionBlocked
 		}
-		// A recent version may have been written after the set's call had returned, so it needs a proof. It may also have
-		// been written after an heir was acknowledged, and must then not lose to that heir. A set that has read a majority
-		// cannot have been, or it would be an heir itself.
+		// A recent version may have been written after the set's call had returned, so it needs a proof.
 		isRecent := max(v.Dot.HLC, v.Touched).Millis() >= id.Millis()-margin
-		if isRecent && (!c.IsProven || !isLive && !v.hasReadMajority()) {
+		if isRecent && (!c.IsProven || !isLive && !c.mayLoseToHeir(&v)) {
 			return nil, ErrCompletionBlocked
 		}
 		missed = append(missed, v)
@@ -169,6 +177,16 @@ func (c *Completion) Missed(s State, id RequestID, offset time.Duration) (missed
 	}
 	return missed, nil
 }
+
+// mayLoseToHeir reports whether an heir may take over a recent version, although that could have been written after the heir
+// was acknowledged. A set that has read a majority cannot have been, or it would be an heir itself. For any other version,
+// only the first attempt takes that risk, which ends at StoredAt. An optimistic set first gets the time to prevail.
+func (c *Completion) mayLoseToHeir(v *Version) bool {
+	return v.hasReadMajority() || c.StoredAt != 0 && (c.HasWaited || !v.IsOptimistic())
+}
+
+// displacedActor returns the writer ID of the vector entry which says that an heir has taken over an optimistic set.
+func displacedActor(id RequestID) Actor { return pinActor(id) ^ 1 }
 
 // Complete returns s after the set w has replaced the versions that Missed has returned.
 //
@@ -191,7 +209,13 @@ func (c *Completion) Complete(s State, missed []Version, a Actor, h HLC, w Write
 	heir := *c.findHeirs(s, w.RequestID).newest
 	if heir.RequestID != w.RequestID {
 		// A pin stands for that second dot. Its timestamp shows backups that the item has changed.
-		legacy := context.Join(s.historyReplacingUnread(0, context)).Join(NewPast([]Dot{{pinActor(w.RequestID), h}}, []RequestID{w.RequestID}))
+		notes := []Dot{{pinActor(w.RequestID), h}}
+		for _, v := range missed {
+			if v.IsOptimistic() {
+				notes = append(notes, Dot{displacedActor(v.RequestID), h})
+			}
+		}
+		legacy := context.Join(s.historyReplacingUnread(0, context)).Join(NewPast(notes, []RequestID{w.RequestID}))
 		heir.Past = heir.Past.Join(legacy.withVectorEntry(majorityReadActor, 0).excluding(heir.Dot, heir.RequestID))
 		return Merge(Siblings, s.WithoutWatermarks(), State{Versions: []Version{heir}}).WithWatermarksFrom(s), Version{}
 	}

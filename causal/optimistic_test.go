@@ -107,3 +107,41 @@ func TestPinnedRequestIDIsInherited(t *testing.T) {
 	extended.Versions[0].Past = both.historyReplacingUnread(0, NewPast(nil, []RequestID{testRequestID(11)}))
 	requireVersions(t, mergeAll(Siblings, setAt(heir, 2, 20), extended, both), 20)
 }
+
+func TestHeirTakesOverRecentVersions(t *testing.T) {
+	const offset = 500 * time.Millisecond
+	set := setAt(State{}, 1, 2000)
+	id, heir := testRequestID(2000), mintAt(set, 1, 2001, GivenContext, set.Context())
+	first := Completion{IsProven: true, Stored: set.Versions[0].Dot, StoredAt: NewHLC(2010, 0)}
+	patient, retry := first, Completion{IsProven: true}
+	patient.HasWaited = true
+	for name, c := range map[string]struct {
+		Completion
+		sibling   int
+		basis     Basis
+		numMissed int
+		err       error
+	}{
+		"an old put":                     {retry, 900, GivenContext, 1, nil},
+		"a set that has read":            {retry, 2005, MajorityRead, 1, nil},
+		"a put, on a retry":              {retry, 2005, GivenContext, 0, ErrCompletionBlocked},
+		"a much later put, on a retry":   {retry, 3001, GivenContext, 0, nil},
+		"a put":                          {first, 2005, GivenContext, 1, nil},
+		"a put after the first write":    {first, 2011, GivenContext, 0, nil},
+		"an optimistic set":              {first, 2005, StoredState, 0, ErrCompletionBlocked},
+		"an optimistic set after a wait": {patient, 2005, StoredState, 1, nil},
+	} {
+		item := Merge(Siblings, heir, mintAt(State{}, 2, c.sibling, c.basis, Past{}))
+		c.Read = item.Context()
+		missed, err := c.Missed(item, id, offset)
+		if len(missed) != c.numMissed || err != c.err {
+			t.Errorf("%s: missed %v, %v; want %d, %v", name, missed, err, c.numMissed, c.err)
+		}
+		if c.basis == StoredState && err == nil { // it may have begun after the heir, so it must not succeed
+			item, _ = c.Complete(item, missed, 1, NewHLC(2200, 0), Write{RequestID: id})
+			if _, err := (&Completion{Read: item.Context(), IsProven: true}).Missed(item, testRequestID(c.sibling), offset); err == nil {
+				t.Errorf("%s: its own completion succeeds after it was displaced", name)
+			}
+		}
+	}
+}

@@ -322,3 +322,34 @@ func TestCostOfSet(t *testing.T) {
 		}
 	})
 }
+
+// TestSetsRaceWithUpdates requires that no call fails on a healthy cluster, although most sets are unconfirmed and many are
+// replaced before their completion.
+func TestSetsRaceWithUpdates(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newScriptedClusterOfSize(t, 4, 0, nil, func(*cluster) {})
+		rng := r.plan.rng("race")
+		for node := range 4 {
+			r.c.members[node].disk.setFaults(diskFaults{syncDelay: time.Duration(1+4*node) * time.Millisecond})
+		}
+		for round := range 100 {
+			key := &pb.ItemKey{PartitionKey: fmt.Append(nil, "item", round)}
+			var callers sync.WaitGroup
+			for i := range 9 {
+				kv, delay := r.c.kv(rng.IntN(4)), between(rng, 0, time.Duration(1+i)*time.Millisecond)
+				callers.Go(func() {
+					time.Sleep(delay)
+					put := &pb.PutRequest{Bucket: "default", Key: key, Context: wildcardContext.token}
+					if i >= 3 {
+						got, _ := kv.Get(t.Context(), &pb.GetRequest{Bucket: "default", Key: key, Options: &pb.ReadOptions{R: replicaCountLevel(1)}})
+						put.Context = got.GetContext()
+					}
+					if _, err := kv.Put(t.Context(), put); err != nil {
+						t.Errorf("round %d, caller %d: %v", round, i, err)
+					}
+				})
+			}
+			callers.Wait()
+		}
+	})
+}

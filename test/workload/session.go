@@ -60,6 +60,7 @@ var actions = []action{
 	{4, (*session).putWithLastContext},
 	{1, (*session).readThenDelete},
 	{1, (*session).deleteBlind},
+	{1, (*session).set},
 	{4, (*session).readAny},
 	{1, (*session).query},
 	{1, (*session).runBatchStep},
@@ -174,6 +175,16 @@ func (s *session) readThenDelete(ctx context.Context) {
 	}
 }
 
+func (s *session) set(ctx context.Context) {
+	id, err := s.client.NewRequestID()
+	if err != nil {
+		return // nothing was sent
+	}
+	op := s.beginOp(history.Put, s.pool.pickItem(s.rng, 1))
+	op.Write, op.ReplacesAll = history.IDOf(id), true
+	s.send(ctx, op, id, client.Context{})
+}
+
 func (s *session) deleteBlind(ctx context.Context) {
 	s.delete(ctx, s.pool.pickItem(s.rng, 1), causalContext{})
 }
@@ -247,10 +258,13 @@ func (s *session) send(
 	var w *client.Written
 	once := func() (err error) {
 		options := s.withAttempt(options, op.DeclaresRetries, op.Outcome)
-		if op.Kind == history.Put {
-			w, err = s.client.Put(ctx, op.Key.Bucket, keyOf(op.Key), []byte(op.Value), options...)
-		} else {
+		switch {
+		case op.Kind == history.Delete:
 			w, err = s.client.Delete(ctx, op.Key.Bucket, keyOf(op.Key), options...)
+		case op.ReplacesAll: // without the first option, R, so that it can be optimistic
+			w, err = s.client.Set(ctx, op.Key.Bucket, keyOf(op.Key), []byte(op.Value), options[1:]...)
+		default:
+			w, err = s.client.Put(ctx, op.Key.Bucket, keyOf(op.Key), []byte(op.Value), options...)
 		}
 		return err
 	}

@@ -58,21 +58,30 @@ func (w *world) coordinate(s sleep, a attempt) bool {
 		return stored
 	}
 	a.isRetry = true
-	return w.readAndWrite(s, &a, &causal.Completion{Stored: v.Dot})
+	return w.readAndWrite(s, &a, &causal.Completion{Stored: v.Dot, StoredAt: max(o.latest, causal.NewHLC(w.clock(a.node), 0))})
 }
 
 // replicate sends an owner's state to the others, and waits for one of them.
 func (w *world) replicate(s sleep, from int) (stored, confirmed bool) {
 	sent := w.owners[from].state
-	answers := ask(w, s, []int{(from + 1) % 3, (from + 2) % 3}, 1, func(n int) (confirms, _ bool) {
+	type answer struct {
+		confirms bool
+		clock    causal.HLC
+	}
+	answers := ask(w, s, []int{(from + 1) % 3, (from + 2) % 3}, 1, func(n int) (answer, bool) {
 		o := &w.owners[n]
-		confirms = o.state.Confirms(sent)
+		confirms := o.state.Confirms(sent)
 		if w.merge(n, sent); w.without == confirmByDot {
 			confirms = confirms || len(o.state.Versions) == 1 && o.state.Versions[0].Dot == sent.Versions[0].Dot
 		}
-		return confirms && (!o.incomplete || w.without == completeOwners), true
+		// An owner that replaces a lost one has still heard the clocks of the others.
+		return answer{confirms && (!o.incomplete || w.without == completeOwners), max(o.latest, w.initialTimestamp)}, true
 	})
-	return answers != nil, answers != nil && answers[0]
+	if answers == nil {
+		return false, false
+	}
+	w.owners[from].latest = max(w.owners[from].latest, answers[0].clock)
+	return true, answers[0].confirms
 }
 
 // readAndWrite runs a set that reads first. completion is nil unless the attempt is known to need one.
@@ -109,6 +118,7 @@ func (w *world) readAndWrite(s sleep, a *attempt, completion *causal.Completion)
 			completion = new(causal.Completion)
 		}
 		s(10)
+		completion.HasWaited = w.rng.IntN(2) == 0
 	}
 	w.stats.blocked++
 	return false
@@ -152,13 +162,16 @@ func (w *world) write(s sleep, a *attempt, base causal.State, lookup causal.Look
 	case missed != nil:
 		if w.stats.completions++; own == nil {
 			w.stats.inherited++
+			if a.Completion.StoredAt != 0 {
+				w.takenOver = append(w.takenOver, missed...)
+			}
 		}
 		state, _ = a.Completion.Complete(state, missed, o.actor, w.timestamp(a.node, state, &a.Write), a.Write)
 		w.logf("  owner %d completes a set: %s replaces %s", a.node, w.describe(state), w.describe(causal.State{Versions: missed}))
 	case a.Completion != nil && a.Completion.Stored != causal.Dot{} && w.without == completionsSpread:
 		return true, nil
 	}
-	o.state, o.received = state, append(o.received, o.state, base)
+	o.state, o.received, o.latest = state, append(o.received, o.state, base), max(o.latest, state.MaxHLC())
 	stored, _ := w.replicate(s, a.node)
 	return stored, nil
 }

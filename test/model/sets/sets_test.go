@@ -70,6 +70,7 @@ func (w *world) writeInitialValue() {
 	c := &call{name: "initial", write: causal.Write{RequestID: w.newID(at + w.owners[1].skew)}, began: at, returned: at + 1}
 	w.calls = append(w.calls, c)
 	w.owners[1].state, _ = causal.Mint(causal.Siblings, causal.State{}, 9, causal.NewHLC(at+w.owners[1].skew, 1), c.write)
+	w.initialTimestamp = w.owners[1].state.MaxHLC()
 	if w.owners[2].incomplete = w.rng.IntN(8) == 0; !w.owners[2].incomplete {
 		w.owners[2].state = w.owners[1].state
 	}
@@ -180,7 +181,7 @@ func (w *world) checkOutcome() {
 				w.fail("%s has come back after %s replaced it", seen.name, c.name)
 			}
 		}
-		if !slices.ContainsFunc(final.Versions, func(v causal.Version) bool { return w.callOf(&v).accountsFor(c) }) {
+		if !slices.ContainsFunc(slices.Concat(final.Versions, w.takenOver), func(v causal.Version) bool { return w.callOf(&v).accountsFor(c) }) {
 			w.fail("%s is lost", c.name)
 		}
 	}

@@ -43,13 +43,16 @@ type process struct {
 }
 
 type world struct {
-	without   rule
-	rng       *rand.Rand
-	now       int64
-	oneStall  int // one in this many steps stalls
-	processes []*process
-	owners    [3]owner
-	calls     []*call
+	without          rule
+	rng              *rand.Rand
+	now              int64
+	oneStall         int // one in this many steps stalls
+	processes        []*process
+	owners           [3]owner
+	calls            []*call
+	initialTimestamp causal.HLC
+	// takenOver holds the versions that a first attempt has given to an heir, which may have been acknowledged before them.
+	takenOver []causal.Version
 	trace     []string
 	isTraced  bool
 	problem   string
@@ -107,6 +110,7 @@ func (w *world) newID(millis int64) (id causal.RequestID) {
 func (w *world) merge(n int, s causal.State) {
 	o := &w.owners[n]
 	o.state, o.received = causal.Merge(causal.Siblings, o.state, s), append(o.received, o.state, s)
+	o.latest = max(o.latest, s.MaxHLC())
 	w.logf("    owner %d holds %s", n, w.describe(w.owners[n].state))
 }
 

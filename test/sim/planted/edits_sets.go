@@ -20,6 +20,10 @@ var setBugs = []Bug{
 		Name: "heir-replaces-later-write", DetectingTest: setTest + "heir_and_later_write",
 		Description: "a completion lets an acknowledged write replace one that began after it",
 	},
+	{
+		Name: "completion-stays-blocked", DetectingTest: "TestSetsRaceWithUpdates",
+		Description: "a set fails on a healthy cluster, because it has been replaced and has a recent sibling",
+	},
 }
 
 var setEdits = []edit{
@@ -28,6 +32,7 @@ var setEdits = []edit{
 		if planted.Is("confirm-by-request-id") && len(Merge(Siblings, s, written).Versions) == 1 { return true }`),
 	insertAfter("causal/optimistic.go", "func (s State) MayBeUnconfirmed(id RequestID) bool {",
 		`if planted.Is("retry-does-not-complete") { return false }`),
-	insertAfter("causal/optimistic.go", "func (v *Version) hasReadMajority() bool {",
-		`if planted.Is("heir-replaces-later-write") { return true }`),
+	insertAfter("causal/optimistic.go", "func (c *Completion) mayLoseToHeir(v *Version) bool {",
+		`if planted.Is("heir-replaces-later-write") { return true }
+		if planted.Is("completion-stays-blocked") { return v.hasReadMajority() }`),
 }
