@@ -204,7 +204,7 @@ func TestEachRuleIsNeeded(t *testing.T) {
 	// Each search starts at a seed that is known to fail, and goes on if a change has made that one pass.
 	for without, first := range map[rule]uint64{
 		confirmation: 4, confirmByDot: 3532, completeOwners: 13, retryCompletes: 4, optimismPromised: 20364,
-		completionProven: 651, heirsYield: 22499, heirsStay: 712, completionsSpread: 829,
+		completionProven: 13272, heirsYield: 22499, heirsStay: 712, completionsSpread: 829,
 	} {
 		t.Run(string(without), func(t *testing.T) {
 			for seed := first; seed < first+200_000; seed++ {
