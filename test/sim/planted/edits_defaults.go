@@ -43,6 +43,6 @@ var defaultEdits = []edit{
 		`if !planted.Is("range-read-of-dropped-bucket") { err = cmp.Or(r.checkNotDropped(req.Bucket), err) }`),
 	insertBefore("storage/write_merge.go", "pendingCommits = append(commits, pendingCommits...)",
 		`if part.items != nil && planted.Is("split-batch-skips-fsync") { commits = nil }`),
-	insertAfter("storage/write_item.go", "ch.digest, encoded = it.new.state.Digest(), b.encodeBuf",
+	insertAfter("storage/write_item.go", "ch.digest = it.new.state.Digest()",
 		`if it.oldRecordInferred && planted.Is("cache-keeps-old-digest") { ch.digest = it.oldDigest }`),
 }
