@@ -195,7 +195,7 @@ var singleItemBugs = []Bug{
 		Description: "a candidate's term is compared only with the query's bounds",
 	},
 	{
-		Name: "drop-hints", DetectingSeed: 15, SeedSchedule: 3,
+		Name: "drop-hints", DetectingSeed: 15, SeedSchedule: 4,
 		Description: "one hint in 100 is deleted without being sent",
 	},
 	{
@@ -207,7 +207,7 @@ var singleItemBugs = []Bug{
 		Description: "a hint overwrites the owner's replica instead of being merged into it",
 	},
 	{
-		Name: "keep-actor-over-restart", DetectingSeed: 56,
+		Name: "keep-actor-over-restart", DetectingSeed: 56, SeedSchedule: 7,
 		Description: "an item keeps its actor across a restart that may have lost writes",
 	},
 	{
@@ -227,7 +227,7 @@ var singleItemBugs = []Bug{
 		Description: "replicas receive a new version without its siblings",
 	},
 	{
-		Name: "context-of-unseen", DetectingSeed: 1,
+		Name: "context-of-unseen", DetectingSeed: 1, SeedSchedule: 9,
 		Description: "a put returns a context that covers siblings the client has not read",
 	},
 	{
@@ -255,7 +255,7 @@ var singleItemBugs = []Bug{
 		Description: "a quorum read returns before its result is stored on a quorum",
 	},
 	{
-		Name: "compare-nothing", DetectingSeed: 1, SeedSchedule: 7,
+		Name: "compare-nothing", DetectingSeed: 1, SeedSchedule: 4,
 		Description: "a client-coordinated read ignores digest mismatches between replicas",
 	},
 	{
