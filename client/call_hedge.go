@@ -2,8 +2,9 @@ package client
 
 import (
 	"slices"
-	"sync"
 	"time"
+
+	"github.com/starling-db/starling/internal/limit/hedge"
 )
 
 // Limits on hedged reads. A slow read is also sent to a second node, and the first response is
@@ -11,9 +12,7 @@ import (
 const (
 	// DefaultHedgeShare is the default for [HedgeShare], the maximum fraction of gets that are
 	// hedged.
-	DefaultHedgeShare = 0.05
-	// hedgeBurst is the maximum burst of hedged reads.
-	hedgeBurst = 10
+	DefaultHedgeShare = hedge.DefaultShare
 	// A read is hedged after hedgeDelayFactor times the recent p95 latency, but no sooner than
 	// minHedgeDelay. In a healthy cluster, this affects about 1% of reads.
 	hedgeDelayFactor = 2
@@ -33,29 +32,8 @@ func HedgeShare(share float64) Option {
 type hedgeState struct {
 	maxHedgeFraction float64 // see HedgeShare
 
-	mu     sync.Mutex
-	tokens float64        // token bucket balance; each hedged read costs one token
+	budget hedge.Budget
 	delay  cachedDuration // wait before hedging; 0 disables hedging
-}
-
-// creditBudget credits the hedging budget, a token bucket, after a successful read. Each read earns a
-// fraction of a token (see HedgeShare), and each hedged read costs a whole one.
-func (h *hedgeState) creditBudget() {
-	h.mu.Lock()
-	h.tokens = min(h.tokens+h.maxHedgeFraction, hedgeBurst)
-	h.mu.Unlock()
-}
-
-// trySpendToken takes one token from the hedging budget, to pay for one hedged read. It returns false
-// if the budget is exhausted.
-func (h *hedgeState) trySpendToken() bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.tokens < 1 {
-		return false
-	}
-	h.tokens--
-	return true
 }
 
 // hedgeDelay returns how long to wait before hedging a read, or 0 if the typical latency is not yet
@@ -126,11 +104,11 @@ func (p *retryState) delayBeforeHedge(now time.Time) time.Duration {
 // admitHedge reports whether the next node is healthy, and the retry and hedging budgets allow a hedged read.
 func (p *retryState) admitHedge() bool {
 	c := p.client
-	return !c.pool.shouldAvoid(p.route[p.routeIndex]) && c.retryBudget.hasHeadroom() && c.hedges.trySpendToken()
+	return !c.pool.shouldAvoid(p.route[p.routeIndex]) && c.retryBudget.hasHeadroom() && c.hedges.budget.TrySpend()
 }
 
 // recordCompletedRead records a successful read that was eligible for hedging.
 func (h *hedgeState) recordCompletedRead(responder *endpoint, took time.Duration) {
 	responder.recordReadLatency(took)
-	h.creditBudget()
+	h.budget.Earn(h.maxHedgeFraction)
 }

@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/starling-db/starling/internal/limit/hedge"
 )
 
 // hedgeFixture is a client of three fake nodes whose replies the test controls.
@@ -42,7 +44,7 @@ func newHedgeFixture(t *testing.T) *hedgeFixture {
 			e.recordReadLatency(5 * time.Millisecond)
 		}
 	}
-	c.hedges.tokens = hedgeBurst
+	c.hedges.budget.Earn(hedge.Burst)
 	return &hedgeFixture{Client: c, handlers: map[string]func(context.Context) (string, error){}}
 }
 
@@ -198,13 +200,13 @@ func TestHedgeBudget(t *testing.T) {
 			return numHedges
 		}
 		const reads = 1000
-		if n := countHedges(hedgedGet, reads); n < reads/20 || n > reads/20+hedgeBurst {
+		if n := countHedges(hedgedGet, reads); n < reads/20 || n > reads/20+hedge.Burst {
 			t.Errorf("%d hedges of %d reads", n, reads)
 		}
 		write, nonIdempotent := hedgedGet, hedgedGet
 		write.retrySafety, write.allowHedge = kindIdempotentWrite, false
 		nonIdempotent.retrySafety, nonIdempotent.allowHedge = kindNonIdempotent, false
-		r.hedges.tokens = hedgeBurst
+		r.hedges.budget.Earn(hedge.Burst)
 		for _, op := range []callSpec{write, nonIdempotent} {
 			if n := countHedges(op, 20); n != 0 {
 				t.Errorf("%d hedges of kind %d", n, op.retrySafety)

@@ -111,7 +111,7 @@ func (d *directReader) get(
 		slot.Release(r.limiterOutcome)
 		if reply != nil {
 			c.retryBudget.recordSuccess()
-			c.hedges.creditBudget()
+			c.hedges.budget.Earn(c.hedges.maxHedgeFraction)
 			d.breaker.onSuccess()
 			c.metrics.directReads.Add(1)
 			if onAttempt := c.opts.tracer.Attempt; onAttempt != nil {

@@ -123,7 +123,7 @@ func (r *directRead) wait(ctx context.Context, start, deadline time.Time) bool {
 			silent = !c.completed.Load() && c.endpoint.directReadCooldown.startIfUnresponsive(now) || silent
 		}
 		if r.waiter.remaining.Load() > 0 && (silent || r.client.retryBudget.hasHeadroom() &&
-			r.client.hedges.trySpendToken()) {
+			r.client.hedges.budget.TrySpend()) {
 			return false
 		}
 		late.Reset(min(unresponsiveAfter, deadline.Sub(now)))
