@@ -1,12 +1,14 @@
 package antientropy
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/peerpb"
+	"github.com/starling-db/starling/internal/protocol/register"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -39,6 +41,8 @@ type WatermarkUpdate struct {
 	Partitions []GroupPartition // the owner's partitions for which the round succeeded
 	// GCThresholds[i] is the new GC threshold of Partitions[i]. Thresholds are never lowered.
 	GCThresholds []causal.HLC
+	// Settled[i] is the time up to which the ballots of Partitions[i] are settled, or zero.
+	Settled []causal.HLC
 }
 
 // Round is the state machine of one watermark round. A round has three steps. First, all
@@ -68,6 +72,8 @@ type partitionState struct {
 	minOwnerLowWatermark causal.HLC
 	maxOwnerLowWatermark causal.HLC              // the highest one
 	pendingPairs         map[[2]ring.NodeID]bool // pairs of owners that have yet to sync
+	// minOwnerGCThreshold and lastVoteLoss are as in register.Round. settled is the result of Settle.
+	minOwnerGCThreshold, lastVoteLoss, settled causal.HLC
 }
 
 // NewRound starts a round. Each partition must have at least one owner, and every owner must also
@@ -78,7 +84,7 @@ func NewRound(lowWatermark causal.HLC, parts []RoundParticipants) *Round {
 		processIDs: make(map[ring.NodeID]uint64),
 	}
 	for _, s := range parts {
-		p := &partitionState{RoundParticipants: s, minOwnerLowWatermark: causal.MaxHLC,
+		p := &partitionState{RoundParticipants: s, minOwnerLowWatermark: causal.MaxHLC, minOwnerGCThreshold: causal.MaxHLC,
 			pendingPairs: make(map[[2]ring.NodeID]bool)}
 		for i, a := range s.Owners {
 			for _, b := range s.Owners[i+1:] {
@@ -179,6 +185,8 @@ func (r *Round) OnTimestampClosed(id ring.NodeID, name string, reply *peerpb.Att
 	r.processIDs[id] = reply.GetProcess()
 	rebuilding, hinted := toSet(reply.GetRebuilding()), toSet(reply.GetHinted())
 	handingOver := toSet(reply.GetHandingOver())
+	gcThresholds := make([]uint64, len(parts)) // release 0.8 reports none
+	copy(gcThresholds, reply.GetPurgeLevels())
 	for i, p := range parts {
 		switch {
 		case rebuilding[i]:
@@ -190,6 +198,7 @@ func (r *Round) OnTimestampClosed(id ring.NodeID, name string, reply *peerpb.Att
 				"%s still holds undelivered hints for writes made before the anti-entropy watermark round", name)
 		case slices.Contains(p.Owners, id):
 			p.minOwnerLowWatermark = min(p.minOwnerLowWatermark, causal.HLC(reply.GetFloors()[i]))
+			p.minOwnerGCThreshold = min(p.minOwnerGCThreshold, causal.HLC(gcThresholds[i]))
 			p.maxOwnerLowWatermark = max(p.maxOwnerLowWatermark, causal.HLC(reply.GetFloors()[i]))
 		}
 	}
@@ -268,23 +277,41 @@ func (r *Round) OnSynced(pair OwnerPair, unresolved []uint32, err error) {
 	}
 }
 
-// FailIfRestarted checks a coordinator after all anti-entropy sessions have finished. The process
-// argument is the coordinator's current process ID, which changes on every restart. If the
+// OnConfirmed checks a coordinator after all anti-entropy sessions have finished. The reply has
+// the coordinator's current process ID, which changes on every restart. If the
 // coordinator has restarted or is unreachable, the round fails for all of that coordinator's
 // partitions.
-func (r *Round) FailIfRestarted(id ring.NodeID, name string, process uint64, err error) {
+func (r *Round) OnConfirmed(id ring.NodeID, name string, reply *peerpb.AttestReply, err error) {
 	for _, p := range r.partitionsCoordinatedBy(id) {
 		switch {
 		case err != nil:
 			p.failf("%s became unreachable: %v", name, err)
-		case process != r.processIDs[id]:
+		case reply.GetProcess() != r.processIDs[id]:
 			p.failf("%s restarted during the anti-entropy watermark round", name)
+		case slices.Contains(p.Owners, id): // release 0.8 reports no time, and has not synced its data
+			p.lastVoteLoss = max(p.lastVoteLoss, cmp.Or(causal.HLC(reply.GetLastVoteLoss()), causal.MaxHLC))
 		}
 	}
 }
 
+// Settle reports each partition for which the round has succeeded to its settler, which it adds if necessary. Call it
+// before WatermarkUpdates. end is as in register.Round.
+func (r *Round) Settle(end causal.HLC, settlers map[GroupPartition]*register.Settler) {
+	for _, p := range r.partitions {
+		if r.failUnlessSynchronized(p); p.failureReason != "" {
+			continue
+		}
+		if settlers[p.GroupPartition] == nil {
+			settlers[p.GroupPartition] = new(register.Settler)
+		}
+		p.settled = settlers[p.GroupPartition].OnRound(register.Round{
+			Time: r.LowWatermark, End: end, LastLoss: p.lastVoteLoss, GCThreshold: p.minOwnerGCThreshold,
+		})
+	}
+}
+
 // WatermarkUpdates returns the watermark updates to send to the owners. Call it after
-// FailIfRestarted has been called for every coordinator.
+// OnConfirmed has been called for every coordinator.
 func (r *Round) WatermarkUpdates() []WatermarkUpdate {
 	byNode := make(map[ring.NodeID]*WatermarkUpdate)
 	for _, p := range r.partitions {
@@ -299,6 +326,7 @@ func (r *Round) WatermarkUpdates() []WatermarkUpdate {
 			update := byNode[id]
 			update.Partitions, update.GCThresholds = append(update.Partitions, p.GroupPartition),
 				append(update.GCThresholds, p.minOwnerLowWatermark)
+			update.Settled = append(update.Settled, p.settled)
 		}
 	}
 	var out []WatermarkUpdate

@@ -17,6 +17,7 @@ import (
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/internal/peerpb"
+	"github.com/starling-db/starling/internal/protocol/register"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -35,8 +36,9 @@ type RoundPeer interface {
 	CloseTimestamp(
 		ctx context.Context, id ring.NodeID, epoch uint64, at, lowWatermark causal.HLC, parts []GroupPartition,
 	) (*peerpb.AttestReply, error)
-	// ProcessID returns a node's process ID, which changes on every restart.
-	ProcessID(ctx context.Context, id ring.NodeID) (uint64, error)
+	// Confirm makes a node sync its data, and returns its process ID, which changes on every restart, and the
+	// last time at which it may have lost a Paxos vote.
+	Confirm(ctx context.Context, id ring.NodeID) (*peerpb.AttestReply, error)
 	// SyncPair runs anti-entropy between a pair of owners. It returns the partitions in which an item
 	// could not be repaired.
 	SyncPair(ctx context.Context, pair OwnerPair) (unresolved []uint32, err error)
@@ -67,6 +69,8 @@ type RoundOptions struct {
 	// MaxWriteDuration is the longest that a write can be in flight. A round proposes a low
 	// watermark that is at least this old.
 	MaxWriteDuration time.Duration
+	// MaxClockOffset is how far the clocks of two nodes may differ.
+	MaxClockOffset time.Duration
 	// Interval is the time between a partition's rounds, with 10% jitter. Zero disables rounds.
 	Interval time.Duration
 	Now      func() time.Time
@@ -80,6 +84,9 @@ var errNodeDown = errors.New("the node is down")
 // start it with Run.
 type RoundLeader struct {
 	opts RoundOptions
+	// settlers follows the rounds that this node has led in settlersEpoch. Only Run uses them.
+	settlers      map[GroupPartition]*register.Settler
+	settlersEpoch uint64
 
 	mu sync.Mutex
 	// nextDue holds the time of the next round for each partition that this node leads.
@@ -246,6 +253,7 @@ func (r *RoundLeader) runRound(ctx context.Context, assignment RoundAssignment) 
 		retrylog.Warn(r.opts.Logger, "failed to start an anti-entropy watermark round", "error", err)
 		return
 	}
+	r.settle(ctx, assignment.Epoch, round)
 	updates := round.WatermarkUpdates()
 	for _, update := range updates {
 		if err := r.opts.Peer.AdvanceWatermarks(ctx, assignment.Epoch, round.LowWatermark, update); err != nil &&
@@ -259,6 +267,16 @@ func (r *RoundLeader) runRound(ctx context.Context, assignment RoundAssignment) 
 		return
 	}
 	r.reschedule(assignment, start, round)
+}
+
+// settle derives the settled times from a round that has synchronized the owners.
+func (r *RoundLeader) settle(ctx context.Context, epoch uint64, round *Round) {
+	if r.settlers == nil || r.settlersEpoch != epoch {
+		r.settlers, r.settlersEpoch = make(map[GroupPartition]*register.Settler), epoch
+	}
+	if now, err := r.opts.Cluster.ReadClock(ctx); err == nil { // otherwise a later round settles them
+		round.Settle(causal.NewHLC(now.Millis()+r.opts.MaxClockOffset.Milliseconds()+1, 0), r.settlers)
+	}
 }
 
 // synchronize closes a timestamp, syncs all pairs of owners and checks that no participant has restarted.
@@ -290,8 +308,8 @@ func (r *RoundLeader) synchronize(ctx context.Context, peer RoundPeer, assignmen
 		round.OnSynced(pair, unresolved, err)
 	}
 	fanOut(coordinators, func(id ring.NodeID) func() {
-		process, err := peer.ProcessID(ctx, id)
-		return func() { round.FailIfRestarted(id, r.opts.Cluster.NodeName(id), process, err) }
+		reply, err := peer.Confirm(ctx, id)
+		return func() { round.OnConfirmed(id, r.opts.Cluster.NodeName(id), reply, err) }
 	})
 	return round, nil
 }

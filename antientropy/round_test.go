@@ -128,7 +128,7 @@ func TestRoundSkipsFailedPartitions(t *testing.T) {
 				err = errors.New("away")
 				failPartitionsOf(id)
 			}
-			r.FailIfRestarted(id, id.String(), process, err)
+			r.OnConfirmed(id, id.String(), &peerpb.AttestReply{Process: process}, err)
 		}
 		updateCounts := map[GroupPartition]int{}
 		for _, update := range r.WatermarkUpdates() {
@@ -232,8 +232,8 @@ func (c *fakeRoundCluster) CloseTimestamp(
 	return &peerpb.AttestReply{Process: 7, Floors: make([]uint64, len(parts))}, c.recordStep("attest", id)
 }
 
-func (c *fakeRoundCluster) ProcessID(_ context.Context, id ring.NodeID) (uint64, error) {
-	return 7, c.recordStep("confirm", id)
+func (c *fakeRoundCluster) Confirm(_ context.Context, id ring.NodeID) (*peerpb.AttestReply, error) {
+	return &peerpb.AttestReply{Process: 7}, c.recordStep("confirm", id)
 }
 
 func (c *fakeRoundCluster) SyncPair(_ context.Context, pair OwnerPair) ([]uint32, error) {

@@ -31,7 +31,7 @@ func (n *Node) prepareMaintenance() {
 		InRepairWindow: func(t time.Time) bool { return n.cfg.RepairWindow.Contains(t.Local()) }, Now: n.opts.Now,
 	})
 	n.jitterRand = rand.New(readerRandSource{n.opts.Rand})
-	n.watermarkGuard = watermark.NewGuard(n.stoppingCtx, n.store)
+	n.watermarkGuard = watermark.NewGuard(n.stoppingCtx, n.id, n.store, n.clock)
 	n.bucketReaper = gc.NewBucketReaper(gc.ReaperOptions{
 		Store: n.store, Clock: n.clock, RequestTimeout: n.cfg.RequestTimeout, Logger: n.log,
 	})

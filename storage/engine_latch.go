@@ -32,6 +32,9 @@ type stripe struct {
 	// leafWrites is a seqlock for the stripe's Merkle leaves. It is odd while they may differ from
 	// their items. See LeafMark.
 	leafWrites atomic.Uint64
+	// newestUnvoted is at least the ballot number of every record that is stored without a Paxos vote. It is raised
+	// before such a record becomes visible.
+	newestUnvoted atomic.Uint64
 }
 
 // stripes holds the item stripes, followed by metaStripe and quarantineStripe.

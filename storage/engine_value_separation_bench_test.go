@@ -18,6 +18,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 var separationBenchItems = flag.Int("items", 60_000, "how many items of 1 KiB the stores of BenchmarkReadsApart and BenchmarkUpdatesApart have")
@@ -80,7 +81,7 @@ func BenchmarkReadsApart(b *testing.B) {
 			return err
 		}},
 		{"digest", func(s *testStore) error {
-			_, _, _, err := s.StartGetDigest(testKey(strconv.Itoa(rand.N(*separationBenchItems)), ""))
+			_, _, _, err := s.StartGetDigest(testKey(strconv.Itoa(rand.N(*separationBenchItems)), ""), register.Standing{})
 			return err
 		}},
 		{"page of 100", func(s *testStore) error {
@@ -162,7 +163,7 @@ func BenchmarkSummaries(b *testing.B) {
 			must(b, err)
 		}
 		digest := func(b *testing.B, s *testStore, i int) {
-			_, _, _, err := s.StartGetDigest(testKey(strconv.Itoa(i), ""))
+			_, _, _, err := s.StartGetDigest(testKey(strconv.Itoa(i), ""), register.Standing{})
 			must(b, err)
 		}
 		var stores []*testStore

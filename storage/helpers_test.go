@@ -15,6 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(keystreamCheckedTests{m}) }
@@ -213,4 +214,10 @@ func (s *testStore) setRaw(t testing.TB, key, value []byte) {
 func (s *testStore) AckHint(ctx context.Context, h Hint, sent causal.Digest, drop bool) (deleted bool, err error) {
 	done, errs := s.HintStore().Ack(ctx, []HintAck{{Hint: h, SentDigest: sent, DropIfHandedOff: drop}})
 	return done[0], errs[0]
+}
+
+// GetCached returns the parts of GetCachedItem's result.
+func (s *Store) GetCached(k Key, digestOnly bool) (state causal.State, digest causal.Digest, c Commit, ok bool) {
+	item, ok := s.GetCachedItem(k, digestOnly, register.Standing{})
+	return item.State, item.Digest, item.Commit, ok
 }

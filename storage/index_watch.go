@@ -9,6 +9,7 @@ import (
 
 	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/internal/protocol/merkle"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 const (
@@ -31,8 +32,9 @@ type tokenWatch struct {
 	// so the remaining ones with this hash are an incomplete list.
 	trimmedHash []byte
 
-	// unvoted lists every record before the range key nextKey that was stored without a Paxos vote, or
-	// all such records once isChecked is set.
+	// unvoted lists every record before the range key nextKey that does not count as a Paxos vote under
+	// standing, or all such records once isChecked is set.
+	standing  register.Standing
 	unvoted   sizedList
 	nextKey   []byte
 	isChecked bool
@@ -73,7 +75,7 @@ func (is *IndexStore) notifyWatches(it *itemUpdate) {
 		change := is.leafHash(w)
 		if w.token == it.key.Token {
 			change = append(change, it.dbKey[bucketPrefixSize:]...)
-			w.recordVote(change[merkle.HashSize:], it.new.storedWithoutVote)
+			w.recordVote(change[merkle.HashSize:], !it.new.countsAsVote(w.standing))
 		}
 		w.changes.push(change)
 		for w.changes.isFull() {
@@ -88,10 +90,20 @@ func (w *tokenWatch) recordVote(key []byte, isUnvoted bool) {
 	switch {
 	case w.unvoted.has(key) == isUnvoted:
 	case w.unvoted.isFull():
-		w.unvoted, w.nextKey, w.isChecked = sizedList{}, nil, false
+		w.checkAgain()
 	case isUnvoted:
 		w.unvoted.push(key)
 	}
+}
+
+func (w *tokenWatch) checkAgain() { w.unvoted, w.nextKey, w.isChecked = sizedList{}, nil, false }
+
+// useStanding makes the next query check the records again if that could change the list.
+func (w *tokenWatch) useStanding(s register.Standing) {
+	if s.Void != w.standing.Void || s.Settled != w.standing.Settled && w.unvoted.size > 0 {
+		w.checkAgain()
+	}
+	w.standing = s
 }
 
 func (is *IndexStore) leafHash(w *tokenWatch) []byte {
@@ -131,7 +143,7 @@ func (is *IndexStore) checkVotes(w *tokenWatch) error {
 		items++
 		size += len(value)
 		r, err := decodeRecord(dbKey, value)
-		if err != nil || r.storedWithoutVote { // reading a corrupt item reports and repairs it
+		if err != nil || !r.countsAsVote(w.standing) { // reading a corrupt item reports and repairs it
 			w.unvoted.push(slices.Clone(key))
 		}
 		return true, nil
@@ -149,7 +161,7 @@ type TokenPage struct {
 	// which Entries was read. Each is the leaf's hash, followed by the range key of the item that changed
 	// next if that item has the token.
 	LeafHistory [][]byte
-	// Unvoted includes the range key of each item that is stored without a Paxos vote.
+	// Unvoted includes the range key of each item that does not count as a Paxos vote.
 	Unvoted [][]byte
 }
 
@@ -157,7 +169,7 @@ type TokenPage struct {
 // until they are durable. The first call for a token reads all its records. The page is empty if too many
 // of them lack a vote. The evidence is unreliable while the Merkle leaves need a recount.
 func (is *IndexStore) TokenEntries(
-	ctx context.Context, id IndexID, token uint64, r index.Range, limit int,
+	ctx context.Context, id IndexID, group int, token uint64, r index.Range, limit int,
 ) (page TokenPage, err error) {
 	page.Exhausted = true
 	stripe := stripeIndex(token)
@@ -167,6 +179,7 @@ func (is *IndexStore) TokenEntries(
 			return nil, ErrIndexNotBuilt
 		}
 		w := is.watch(id.Bucket, token)
+		w.useStanding(is.items.promises.watermarks.For(group, token).Standing)
 		done = w.isChecked || w.unvoted.isFull()
 		if !done {
 			return nil, is.checkVotes(w)

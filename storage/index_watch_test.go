@@ -38,7 +38,7 @@ func TestTokenEvidenceIsComplete(t *testing.T) {
 		for _, err := range s.Merge(t.Context(), batch) {
 			must(t, err)
 		}
-		page, err := s.Indexes().TokenEntries(t.Context(), id, key(0).Token, index.Range{}, 1)
+		page, err := s.Indexes().TokenEntries(t.Context(), id, 3, key(0).Token, index.Range{}, 1)
 		must(t, err)
 		if len(page.LeafHistory) == 0 {
 			numRefused++

@@ -110,10 +110,9 @@ func (pt *promiseTable) promiseFutureBallot(it *itemUpdate) error {
 	if clock == nil {
 		return ErrNoClock
 	}
-	ms := clock.Peek().Millis() + clock.MaxOffset().Milliseconds() + 1
-	it.promise.ballot = maxBallot(it.promise.ballot, causal.Ballot{
-		Number: uint64(causal.NewHLC(ms, 0)), Actor: math.MaxUint64,
-	})
+	now := uint64(latestClusterTime(clock))
+	storeMax(&pt.engine.lastVoteLoss, now)
+	it.promise.ballot = maxBallot(it.promise.ballot, causal.Ballot{Number: now, Actor: math.MaxUint64})
 	return nil
 }
 

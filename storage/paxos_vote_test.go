@@ -719,10 +719,10 @@ func TestStoredWithoutVoteIsReported(t *testing.T) {
 	want := func(withoutVote bool) {
 		t.Helper()
 		for range 2 { // from the disk, and from memory
-			if _, got, _, err := s.StartGetDigest(k); err != nil || got != withoutVote {
+			if _, got, _, err := s.StartGetDigest(k, register.Standing{}); err != nil || got != withoutVote {
 				t.Errorf("StartGetDigest: stored without vote: %t, %v; want %t", got, err, withoutVote)
 			}
-			if _, got, _, err := s.StartGet(k, 0); err != nil || got != withoutVote {
+			if _, got, _, err := s.StartGet(k, 0, register.Standing{}); err != nil || got != withoutVote {
 				t.Errorf("StartGet: stored without vote: %t, %v; want %t", got, err, withoutVote)
 			}
 		}

@@ -1,6 +1,10 @@
 package storage
 
-import "github.com/starling-db/starling/causal"
+import (
+	"errors"
+
+	"github.com/starling-db/starling/causal"
+)
 
 // repartition converts the table to 2^bits partitions. When a partition is split, each part
 // inherits its watermarks. When partitions are merged, mergePartitions combines theirs.
@@ -31,14 +35,16 @@ func (t *watermarkTable) repartition(bits int) *watermarkTable {
 // watermark, the lagging parts must catch up, so the partition is marked as rebuilding.
 func (t *watermarkTable) mergePartitions(group, merged, shift int) Watermarks {
 	out := Watermarks{Group: group, Partition: merged, LowWatermark: ^causal.HLC(0)}
+	out.Settled = out.LowWatermark
 	for i := range 1 << shift {
 		part := t.byPartition[[2]int{group, merged<<shift + i}]
 		out.LowWatermark = min(out.LowWatermark, part.LowWatermark)
 		out.GCThreshold = max(out.GCThreshold, part.GCThreshold)
+		out.Settled, out.Void = min(out.Settled, part.Settled), max(out.Void, part.Void)
 		out.Rebuilding = out.Rebuilding || part.Rebuilding
 	}
 	if out.Rebuilding || out.GCThreshold > out.LowWatermark {
-		out.LowWatermark, out.Rebuilding = 0, true
+		out.LowWatermark, out.Settled, out.Rebuilding = 0, 0, true
 	}
 	return out
 }
@@ -50,12 +56,13 @@ func stageRepartition(b *batch, old, next *watermarkTable) error {
 		return nil
 	}
 	for _, c := range old.list() {
-		if err := b.Delete(watermarkKey(old.partitionBits, c), nil); err != nil {
+		err := errors.Join(b.Delete(watermarkKey(old.partitionBits, c), nil), b.Delete(standingKey(old.partitionBits, c), nil))
+		if err != nil {
 			return err
 		}
 	}
 	for _, c := range next.list() {
-		if err := stageWatermarks(b, next.partitionBits, c); err != nil {
+		if err := errors.Join(stageWatermarks(b, next.partitionBits, c), stageStanding(b, next.partitionBits, c)); err != nil {
 			return err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 // Watermarks describes which writes this replica of one partition has received, and which it may
@@ -34,6 +35,8 @@ type Watermarks struct {
 	// Rebuilding is set if the replica may have lost writes of any age. It is then excluded from
 	// quorums.
 	Rebuilding bool
+	// Standing says which copies of linearizable items count as votes. Settled is zero while Rebuilding.
+	register.Standing
 }
 
 // stateForMerge returns the watermarks that apply when an incoming state is merged. The result has no
@@ -139,6 +142,9 @@ func (ws *WatermarkStore) Set(ctx context.Context, bits int, changed []Watermark
 		err := stageRepartition(b, old, next)
 		for _, c := range changed {
 			err = errors.Join(err, stageWatermarks(b, bits, c))
+			if c.Standing != (register.Standing{}) || next.byPartition[[2]int{c.Group, c.Partition}].Standing != c.Standing {
+				err = errors.Join(err, stageStanding(b, bits, c))
+			}
 		}
 		return err
 	})
@@ -171,6 +177,7 @@ func (ws *WatermarkStore) closeTimestampAfterRebuild(
 	if clock == nil {
 		return ErrNoClock
 	}
+	storeMax(&ws.engine.lastVoteLoss, uint64(latestClusterTime(clock)))
 	return ws.CloseTimestamp(ctx, clock.Peek())
 }
 
@@ -235,6 +242,9 @@ func (ws *WatermarkStore) load() error {
 			table.set(c)
 			return true, nil
 		})
+	if err == nil {
+		err = ws.loadStandings(table)
+	}
 	if err != nil {
 		return err
 	}
@@ -283,6 +293,11 @@ func isLateWrite(limit, writeTime causal.HLC, incoming, local causal.State) bool
 // the ID of the process that sent the write.
 func (ws *WatermarkStore) writeCutoff(group int, token, from uint64) causal.HLC {
 	return max(ws.ClosedTimestamp(), ws.engine.segments.archiveCutoff(from), ws.For(group, token).GCThreshold)
+}
+
+// ballotCutoff is like writeCutoff for Paxos ballots.
+func (ws *WatermarkStore) ballotCutoff(group int, token, from uint64) uint64 {
+	return uint64(max(ws.writeCutoff(group, token, from), ws.For(group, token).Void))
 }
 
 // purgeCutoff returns the highest timestamp whose tombstones may be purged in a partition. The

@@ -11,6 +11,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 // quarantineCorrupt quarantines all records that were detected as corrupt, and returns how many it
@@ -39,7 +41,7 @@ func (s *testStore) wantCorruptRecordErrors(t testing.TB, k Key) {
 	t.Helper()
 	ctx := context.Background()
 	_, getErr := s.Get(ctx, k)
-	_, _, _, digestErr := s.StartGetDigest(k)
+	_, _, _, digestErr := s.StartGetDigest(k, register.Standing{})
 	_, _, rangeErr := s.Range(ctx, RangeRequest{Bucket: k.Bucket})
 	_, _, putErr := s.Put(ctx, PutRequest{Key: k, Write: s.newWrite("z")})
 	for what, err := range map[string]error{

@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 func withItemCache(n int64) func(*Options) { return func(o *Options) { o.ItemCacheBytes = n } }
@@ -88,7 +89,7 @@ func TestCacheMatchesDatabase(t *testing.T) {
 	wantValues(t, s.get(t, k), "two")
 	s.merge(t, MergeRequest{Key: k, State: s.remoteState(t, "three"), FallbackFor: testNodeID(1), Sync: true})
 	wantValues(t, s.get(t, k), "two,three")
-	if d, _, _, err := s.StartGetDigest(k); err != nil || d != s.get(t, k).Digest() {
+	if d, _, _, err := s.StartGetDigest(k, register.Standing{}); err != nil || d != s.get(t, k).Digest() {
 		t.Errorf("digest %v, %v", d, err)
 	}
 	hints := s.hints(t, testNodeID(1))
@@ -126,7 +127,7 @@ func TestDigestReadCachesOnlyDigest(t *testing.T) {
 	s.put(t, k, causal.Write{Value: make([]byte, 1000)})
 	stripe, dbKey := stripeIndex(k.Token), AppendKey(nil, k)
 	s.engine.cache.remove(&s.engine.cache.shards[stripe], dbKey)
-	digest, _, _, err := s.StartGetDigest(k)
+	digest, _, _, err := s.StartGetDigest(k, register.Standing{})
 	must(t, err)
 	if n := s.engine.cache.bytes.Load(); n > int64(len(dbKey))+cacheEntryOverhead {
 		t.Errorf("%d bytes for a digest", n)
@@ -212,7 +213,7 @@ func TestCacheWithConcurrentWriters(t *testing.T) {
 			for n := 0; !stop.Load(); n++ {
 				i := n % items
 				before := minVisible[i].Load()
-				state, _, _, err := s.StartGet(keys[i], 0)
+				state, _, _, err := s.StartGet(keys[i], 0, register.Standing{})
 				if got := newest(state); err != nil || got < before {
 					t.Errorf("item %d: read %d after %d was visible: %v", i, got, before, err)
 					return
@@ -223,7 +224,7 @@ func TestCacheWithConcurrentWriters(t *testing.T) {
 						break
 					}
 				}
-				if _, _, _, err := s.StartGetDigest(keys[i]); err != nil {
+				if _, _, _, err := s.StartGetDigest(keys[i], register.Standing{}); err != nil {
 					t.Errorf("digest: %v", err)
 					return
 				}

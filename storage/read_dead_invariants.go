@@ -5,8 +5,10 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/base/invariants"
 	"github.com/starling-db/starling/internal/protocol/deadspan"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 // assertShardMatchesRecords checks the small chunks that a read of r would use. Checking the large ones too
@@ -33,7 +35,8 @@ func assertChunkMatchesRecords(c *deadChunk, it *pebble.Iterator, opts deadspan.
 	var sum deadspan.Summary
 	it.SetBounds(c.lower, c.upper)
 	for ok := it.First(); ok; ok = it.Next() {
-		item, err := rangeItem(it.Key(), it.Value(), false)
+		// The chunk may rest on a settled time that this read has not seen.
+		item, err := rangeItem(it.Key(), it.Value(), false, register.Standing{Settled: causal.MaxHLC})
 		if err != nil {
 			return // the disk has damaged the record since it was cached
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 // Get returns an item's state, or the zero State if the item does not exist. Get waits for any
@@ -13,7 +14,7 @@ func (s *Store) Get(ctx context.Context, k Key) (causal.State, error) {
 	if err := ctx.Err(); err != nil {
 		return causal.State{}, err
 	}
-	state, _, c, err := s.StartGet(k, 0)
+	state, _, c, err := s.StartGet(k, 0, register.Standing{})
 	if err != nil {
 		return causal.State{}, err
 	}
@@ -25,9 +26,11 @@ func (s *Store) Get(ctx context.Context, k Key) (causal.State, error) {
 
 // StartGet is like Get, but does not wait: the caller must not expose the state until c is durable.
 // StartGet returns *TooLargeError instead of loading a record larger than maxBytes; 0 means no
-// limit. In a linearizable bucket, unvoted reports that this node stored the state, for example
-// through repair, without accepting it in Paxos. Such a state does not count as this node's vote.
-func (s *Store) StartGet(k Key, maxBytes int) (state causal.State, unvoted bool, c Commit, err error) {
+// limit. In a linearizable bucket, unvoted reports that the state does not count as this node's vote under the given
+// standing of its partition, for example because it arrived through repair.
+func (s *Store) StartGet(
+	k Key, maxBytes int, standing register.Standing,
+) (state causal.State, unvoted bool, c Commit, err error) {
 	if err := k.Validate(); err != nil {
 		return state, false, c, err
 	}
@@ -36,11 +39,11 @@ func (s *Store) StartGet(k Key, maxBytes int) (state causal.State, unvoted bool,
 	}
 	defer s.engine.ops.exit()
 	r, c, err := s.items.readRecord(k, func(key []byte) ([]byte, error) { return s.engine.readUpTo(key, maxBytes) })
-	return r.state, r.storedWithoutVote, c, err
+	return r.state, !r.countsAsVote(standing), c, err
 }
 
 // StartGetDigest is like StartGet, but returns only the digest of the state.
-func (s *Store) StartGetDigest(k Key) (digest causal.Digest, unvoted bool, c Commit, err error) {
+func (s *Store) StartGetDigest(k Key, standing register.Standing) (digest causal.Digest, unvoted bool, c Commit, err error) {
 	if err := k.Validate(); err != nil {
 		return digest, false, c, err
 	}
@@ -48,16 +51,8 @@ func (s *Store) StartGetDigest(k Key) (digest causal.Digest, unvoted bool, c Com
 		return digest, false, c, err
 	}
 	defer s.engine.ops.exit()
-	digest, unvoted, err = s.engine.cache.loadDigest(stripeIndex(k.Token), AppendKey(nil, k), s.engine.viewSummary)
+	digest, unvoted, err = s.engine.cache.loadDigest(stripeIndex(k.Token), AppendKey(nil, k), standing, s.engine.viewSummary)
 	return digest, unvoted, s.engine.pendingCommit(k), s.engine.trackCorruption(err)
-}
-
-// GetCached is like StartGet, but uses only the item cache and also returns the digest. With
-// digestOnly, the state is empty. ok is false if the item is not cached, or if it is a linearizable
-// item that this node stored without casting a Paxos vote for it.
-func (s *Store) GetCached(k Key, digestOnly bool) (state causal.State, digest causal.Digest, c Commit, ok bool) {
-	item, ok := s.GetCachedItem(k, digestOnly)
-	return item.State, item.Digest, item.Commit, ok
 }
 
 // CachedItem is the result of GetCachedItem.
@@ -69,21 +64,22 @@ type CachedItem struct {
 	IsHot bool
 }
 
-// GetCachedItem is like GetCached, but also reports whether the item is in frequent use.
-func (s *Store) GetCachedItem(k Key, digestOnly bool) (item CachedItem, ok bool) {
+// GetCachedItem is like StartGet, but uses only the item cache and also returns the digest. With digestOnly, the state
+// is empty. ok is false if the item is not cached, or does not count as a vote.
+func (s *Store) GetCachedItem(k Key, digestOnly bool, standing register.Standing) (item CachedItem, ok bool) {
 	if k.Validate() != nil || s.engine.enterOp() != nil {
 		return item, false
 	}
 	defer s.engine.ops.exit()
 	key := AppendKey(make([]byte, 0, 128), k)
-	ent, _, ok, isHot := s.engine.cache.getNotingReuse(stripeIndex(k.Token), key, digestOnly)
+	ent, _, ok, isHot := s.engine.cache.getNotingReuse(stripeIndex(k.Token), key, digestOnly && !standing.HasVoidVotes())
 	item = CachedItem{Digest: ent.digest, Commit: s.engine.pendingCommit(k), IsHot: isHot}
-	if ok = ok && !ent.storedWithoutVote(); !ok || digestOnly {
-		return item, ok
+	if !ok || digestOnly {
+		return item, ok && ent.countsAsVote(standing)
 	}
 	r, err := decodeItemInPlace(ent.key(), ent.value()) // key itself would escape to the heap
 	item.State = r.state
-	return item, err == nil
+	return item, err == nil && r.countsAsVote(standing)
 }
 
 // pendingCommit returns the last commit on k's lock stripe. Call it after reading k, and wait for

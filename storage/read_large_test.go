@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 const largeValueBytes = 4 << 20
@@ -37,7 +39,7 @@ func TestSizeOfLargeRecordIsKnownWithoutLoading(t *testing.T) {
 	for name, size := range map[string]func() int{
 		"RecordSize": func() int { return s.RecordSize(k) },
 		"StartGet": func() int {
-			_, _, _, err := s.StartGet(k, 1<<20)
+			_, _, _, err := s.StartGet(k, 1<<20, register.Standing{})
 			return reported(err)
 		},
 		"Range": func() int {

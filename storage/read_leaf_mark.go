@@ -3,6 +3,7 @@ package storage
 import (
 	"github.com/starling-db/starling/internal/protocol/leafhash"
 	"github.com/starling-db/starling/internal/protocol/merkle"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 // LeafMark is the hash of an item's Merkle leaf at one moment. See package leafhash, which also has a
@@ -37,6 +38,16 @@ func (s *Store) MarkLeafOfToken(bucket, token uint64) (m LeafMark, c Commit) {
 		merkle.AppendHashes(m.hash[:0], leaf.Hash)
 	}
 	return m, e.pendingCommit(k)
+}
+
+// MarkVotedLeaf is like MarkLeafOfToken for a linearizable bucket. The mark has a hash only if every item in the leaf
+// counts as a vote.
+func (s *Store) MarkVotedLeaf(bucket, token uint64, standing register.Standing) (LeafMark, Commit) {
+	m, c := s.MarkLeafOfToken(bucket, token)
+	if m.stripe == nil || !m.stripe.hasOnlyVotes(standing) { // read after the leaf, so that it covers the leaf's items
+		return LeafMark{}, c
+	}
+	return m, c
 }
 
 // mayLeavesOmitItems reports whether an item may be missing from its leaf. Leaves exclude quarantined

@@ -10,6 +10,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/protocol/leafhash"
 	"github.com/starling-db/starling/internal/protocol/merkle"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 // hashOfLoneItem returns the hash of a leaf that holds only the given state of k.
@@ -50,7 +51,7 @@ func TestLeafHashCoversItemDuringWrites(t *testing.T) {
 		readers.Go(func() {
 			for !isDone.Load() {
 				mark, _ := s.MarkLeaf(k)
-				state, _, _, err := s.StartGet(k, 0)
+				state, _, _, err := s.StartGet(k, 0, register.Standing{})
 				if hash := mark.Hash(); err != nil || !hash.IsZero() && hash != hashOfLoneItem(k, state) {
 					t.Errorf("read %v, %v with the hash of another state", state, err)
 					return

@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/protocol/deadspan"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 // RangeRequest asks for the items of a bucket between two keys in the encoding of AppendRangeKey.
@@ -34,6 +35,8 @@ type RangeRequest struct {
 	// SkipCorrupt makes Range omit corrupt items, which are still queued for quarantine. The result
 	// then does not prove that an item is absent. It cannot be combined with skipping dead items.
 	SkipCorrupt bool
+	// Standing is that of the range's partition. It determines RangeItem.StoredWithoutVote.
+	Standing register.Standing
 	// AdmitLongRead, unless it is nil, is called once the read has loaded LongReadRecords records. It may
 	// block. The read calls release after its last record.
 	AdmitLongRead func(context.Context) (release func(), _ error)
@@ -47,8 +50,7 @@ type RangeItem struct {
 	// Key is the item's encoded token, partition key and sort key. See DecodeRangeKey.
 	Key   []byte
 	State causal.State
-	// StoredWithoutVote is set if this node stored a linearizable item's version without accepting it in
-	// Paxos, so the version does not count as this node's vote.
+	// StoredWithoutVote is set if a linearizable item's version does not count as this node's Paxos vote.
 	StoredWithoutVote bool
 }
 
@@ -169,7 +171,7 @@ func (p *pageReader) load(ctx context.Context, it *pebble.Iterator) (item RangeI
 		return item, 0, p.engine.readError(key, err)
 	}
 	p.page.ReadBytes += size
-	item, err = rangeItem(key, value, p.req.KeysOnly)
+	item, err = rangeItem(key, value, p.req.KeysOnly, p.req.Standing)
 	if err != nil {
 		return item, 0, p.engine.trackCorruption(err)
 	}
@@ -207,7 +209,7 @@ func (p *pageReader) countSteps(it *pebble.Iterator) int {
 }
 
 // rangeItem decodes a record. The result does not alias key and value, which the iterator will overwrite.
-func rangeItem(key, value []byte, keysOnly bool) (RangeItem, error) {
+func rangeItem(key, value []byte, keysOnly bool, standing register.Standing) (RangeItem, error) {
 	key = slices.Clone(key)
 	if _, err := DecodeKey(key); err != nil {
 		return RangeItem{}, &CorruptRecordError{Key: key, RecordKind: "item key", Err: err}
@@ -220,7 +222,7 @@ func rangeItem(key, value []byte, keysOnly bool) (RangeItem, error) {
 	if err != nil {
 		return RangeItem{}, err
 	}
-	return RangeItem{Key: key[rangeKeyOffset:], State: r.state, StoredWithoutVote: r.storedWithoutVote}, nil
+	return RangeItem{Key: key[rangeKeyOffset:], State: r.state, StoredWithoutVote: !r.countsAsVote(standing)}, nil
 }
 
 func decodeCopy(key, value []byte) (record, error) { return decodeItem(key, slices.Clone(value)) }

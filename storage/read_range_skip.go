@@ -62,7 +62,7 @@ func (p *pageReader) skipDead(ctx context.Context, bounds keyRange, opts deadspa
 	}
 	switch {
 	case bounds.empty():
-	case hasOneToken(bounds):
+	case hasOneToken(bounds) && !p.req.Standing.HasVoidVotes(): // a cached span may rest on votes that are now void
 		err = r.readCached(ctx, bounds)
 	default:
 		err = r.read(ctx, bounds, nil)

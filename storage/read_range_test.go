@@ -15,6 +15,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/protocol/deadspan"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 // TestRangeOracle compares Range with a map, using random buckets, bounds, limits and directions.
@@ -137,9 +138,9 @@ func TestReadsReportOversizedRecords(t *testing.T) {
 			t.Errorf("%s: error %v", what, err)
 		}
 	}
-	_, _, _, err := s.Store.StartGet(testKey("p", "b"), maxBytes)
+	_, _, _, err := s.Store.StartGet(testKey("p", "b"), maxBytes, register.Standing{})
 	wantTooLarge("read", err)
-	if got, _, _, err := s.Store.StartGet(testKey("p", "b"), 0); err != nil || len(got.Versions[0].Value) != size {
+	if got, _, _, err := s.Store.StartGet(testKey("p", "b"), 0, register.Standing{}); err != nil || len(got.Versions[0].Value) != size {
 		t.Errorf("read without a limit: %v", err)
 	}
 	for _, reverse := range []bool{false, true} {

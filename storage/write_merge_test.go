@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 func TestMergeBatch(t *testing.T) {
@@ -82,16 +83,16 @@ func TestGetDigestMatchesGet(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem())
 	s.put(t, testKey("there", ""), s.newWrite("x"))
 	for _, k := range []Key{testKey("there", ""), testKey("missing", "")} {
-		state, _, want, err := s.StartGet(k, 0)
+		state, _, want, err := s.StartGet(k, 0, register.Standing{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		digest, _, commit, err := s.StartGetDigest(k)
+		digest, _, commit, err := s.StartGetDigest(k, register.Standing{})
 		if err != nil || digest != state.Digest() || commit != want {
 			t.Errorf("%s: digest %x of %v, commit %v of %v, error %v", k.Partition, digest, state, commit, want, err)
 		}
 	}
-	if _, _, _, err := s.StartGetDigest(Key{}); err == nil {
+	if _, _, _, err := s.StartGetDigest(Key{}, register.Standing{}); err == nil {
 		t.Error("StartGetDigest accepted an empty key")
 	}
 }
@@ -144,7 +145,7 @@ func TestCorruptRecord(t *testing.T) {
 	ctx := context.Background()
 	_, err := s.Get(ctx, bad)
 	check("get", err)
-	_, _, _, err = s.StartGetDigest(bad)
+	_, _, _, err = s.StartGetDigest(bad, register.Standing{})
 	check("digest", err)
 	_, _, err = s.Put(ctx, PutRequest{Key: bad, Write: s.newWrite("z")})
 	check("put", err)

@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 func padToSummaryThreshold(prefix string) string {
@@ -42,7 +43,7 @@ func (s *testStore) wantSummaries(t testing.TB, want int) {
 
 func (s *testStore) wantDigest(t testing.TB, k Key, want causal.State) {
 	t.Helper()
-	if got, _, _, err := s.StartGetDigest(k); err != nil || got != want.Digest() {
+	if got, _, _, err := s.StartGetDigest(k, register.Standing{}); err != nil || got != want.Digest() {
 		t.Fatalf("got digest %v and error %v, want %v", got, err, want.Digest())
 	}
 }

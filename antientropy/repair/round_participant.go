@@ -21,15 +21,17 @@ import (
 // CloseTimestamp handles the first step of a watermark round. This node durably promises to reject
 // new writes with timestamps up to m.Through. For each partition, the reply reports the low
 // watermark, whether the replica is rebuilding, and whether this node holds hints at or below
-// m.Through. If m.Through is zero, the reply holds only the process ID, which the leader uses to
-// detect restarts.
+// m.Through. If m.Through is zero, the request is the round's third step, and the reply shows whether this node
+// has restarted or lost data.
 func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *peerpb.Attest) (*peerpb.AttestReply, error) {
 	out := &peerpb.AttestReply{Process: r.opts.Store.ProcessID()}
 	if m.GetExpedite() {
 		return out, r.scheduleUrgent(epoch, m)
 	}
 	if m.GetThrough() == 0 {
-		return out, nil
+		lastLoss, err := r.opts.Store.Acceptor().ConfirmVotes(ctx)
+		out.LastVoteLoss = uint64(lastLoss)
+		return out, err
 	}
 	current := r.opts.Metadata.Epoch()
 	if err := r.opts.Peers.RequireSameEpoch(current, epoch); err != nil {
@@ -85,7 +87,7 @@ func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *peerpb.Att
 	}
 	for i, p := range parts {
 		c := r.opts.Watermarks.Get(p)
-		out.Floors = append(out.Floors, uint64(c.LowWatermark))
+		out.Floors, out.PurgeLevels = append(out.Floors, uint64(c.LowWatermark)), append(out.PurgeLevels, uint64(c.GCThreshold))
 		if c.Rebuilding {
 			out.Rebuilding = append(out.Rebuilding, uint32(i))
 		}
@@ -195,6 +197,7 @@ func (r *Rounds) AdvanceWatermarks(ctx context.Context, epoch uint64, m *peerpb.
 			r.opts.Store.WatermarkStore().ClosedTimestamp())
 	}
 	gcThresholds := make(map[antientropy.GroupPartition]causal.HLC, len(parts))
+	settled := make(map[antientropy.GroupPartition]causal.HLC, len(parts))
 	for i, p := range parts {
 		if current.Joint() {
 			return &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_INVALID_ARGUMENT,
@@ -205,6 +208,9 @@ func (r *Rounds) AdvanceWatermarks(ctx context.Context, epoch uint64, m *peerpb.
 				Message: fmt.Sprintf("this node does not own partition %d in replication group %d", p.Partition, p.Group)}
 		}
 		gcThresholds[p] = causal.HLC(m.GetPurgeLevels()[i])
+		if len(m.GetSettled()) == len(parts) {
+			settled[p] = min(causal.HLC(m.GetSettled()[i]), lowWatermark)
+		}
 	}
 	err = r.opts.Watermarks.UpdateUnlessRingSplit(ctx, parts, watermark.PartitionBits(current),
 		func(part antientropy.GroupPartition, c *storage.Watermarks) {
@@ -216,6 +222,7 @@ func (r *Rounds) AdvanceWatermarks(ctx context.Context, epoch uint64, m *peerpb.
 			// cap it as a safeguard.
 			c.GCThreshold = max(c.GCThreshold, min(gcThresholds[part], c.LowWatermark))
 			c.LowWatermark = max(c.LowWatermark, lowWatermark)
+			c.Settled = max(c.Settled, settled[part])
 		})
 	if err != nil {
 		return err

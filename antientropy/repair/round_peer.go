@@ -48,12 +48,9 @@ func (p roundPeer) CloseTimestamp(
 	return reply, err
 }
 
-// ProcessID asks node id for its process ID, which changes on every restart. An empty Attest
-// request returns only that ID.
-func (p roundPeer) ProcessID(ctx context.Context, id ring.NodeID) (uint64, error) {
-	r := p.rounds
-	reply, err := p.sendCloseTimestamp(ctx, id, r.opts.Metadata.Epoch().Number, &peerpb.Attest{})
-	return reply.GetProcess(), err
+// Confirm asks node id whether it has restarted or lost data, with an empty Attest request.
+func (p roundPeer) Confirm(ctx context.Context, id ring.NodeID) (*peerpb.AttestReply, error) {
+	return p.sendCloseTimestamp(ctx, id, p.rounds.opts.Metadata.Epoch().Number, &peerpb.Attest{})
 }
 
 // SyncPair asks the owner pair.A, which may be this node, to run anti-entropy with pair.B. It returns
@@ -86,8 +83,8 @@ func (p roundPeer) AdvanceWatermarks(
 	m := &peerpb.RaiseFloors{
 		Process: update.ProcessID, Floor: uint64(lowWatermark), Parts: antientropy.PartitionsToProto(update.Partitions),
 	}
-	for _, l := range update.GCThresholds {
-		m.PurgeLevels = append(m.PurgeLevels, uint64(l))
+	for i, l := range update.GCThresholds {
+		m.PurgeLevels, m.Settled = append(m.PurgeLevels, uint64(l)), append(m.Settled, uint64(update.Settled[i]))
 	}
 	if update.Node == r.opts.Self {
 		return r.AdvanceWatermarks(ctx, epoch, m)

@@ -34,7 +34,7 @@ func NewRounds(s *Sessions) *Rounds {
 	r.ObserveEpoch()
 	r.leader = antientropy.NewRoundLeader(antientropy.RoundOptions{
 		Peer: roundPeer{rounds: r}, Cluster: r, MaxWriteDuration: r.maxWriteDuration(), Interval: o.Interval,
-		Budget: o.Budget, Now: o.Clock.WallTime, Rand: o.Rand, Logger: o.Logger,
+		MaxClockOffset: o.Clock.MaxOffset(), Budget: o.Budget, Now: o.Clock.WallTime, Rand: o.Rand, Logger: o.Logger,
 	})
 	return r
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/antientropy"
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -13,15 +14,17 @@ import (
 // Guard is the lock on a node's watermarks. It is separate from Table to avoid a dependency cycle:
 // Table needs the cluster metadata manager, and the manager calls Guard.PrepareEpochChange.
 type Guard struct {
+	self        ring.NodeID
 	store       *storage.Store
+	clock       *causal.Clock
 	shutdownCtx context.Context // context for writes to the store; canceled at shutdown
 	sem         chan struct{}   // the lock itself; an update holds it until its fsync completes
 }
 
 // NewGuard returns the Guard for the watermarks in store. The Guard uses the given context for its
 // writes to the store, so canceling the context stops them.
-func NewGuard(stopping context.Context, store *storage.Store) *Guard {
-	return &Guard{store: store, shutdownCtx: stopping, sem: make(chan struct{}, 1)}
+func NewGuard(stopping context.Context, self ring.NodeID, store *storage.Store, clock *causal.Clock) *Guard {
+	return &Guard{self: self, store: store, clock: clock, shutdownCtx: stopping, sem: make(chan struct{}, 1)}
 }
 
 // Lock blocks watermark updates until release is called. Acquiring the lock may wait for
@@ -31,33 +34,47 @@ func (g *Guard) Lock() (release func()) {
 	return func() { <-g.sem }
 }
 
-// PrepareEpochChange initializes the replication groups that a new epoch creates. When a bucket's
-// replication factor changes, the bucket moves to a new group. The new group inherits the old
-// group's watermarks and completed range transfers. Without the watermarks, purged data could
-// reappear, and a rebuilding replica would count toward quorums.
+// PrepareEpochChange updates the watermarks for a new epoch. from is nil if it is the node's first epoch.
+// linearGroups lists the replication groups that have linearizable buckets.
 //
 // Call it before storing the epoch, and call the returned function once the epoch is in effect.
 // Watermarks are locked until then.
-func (g *Guard) PrepareEpochChange(from, to *ring.Epoch) (done func(), err error) {
-	// newGroups maps each existing replication group to the new groups that its buckets move to.
-	// ring.Epoch calls a replication group a column.
+func (g *Guard) PrepareEpochChange(from, to *ring.Epoch, linearGroups []int) (done func(), err error) {
+	newGroups, voided := newGroupsByOld(from, to), partitionsWithVoidVotes(from, to, g.self, linearGroups)
+	if len(newGroups)+len(voided) == 0 {
+		return func() {}, nil
+	}
+	release := g.Lock()
+	if len(newGroups) > 0 {
+		err = g.inheritGroupState(from, newGroups)
+	}
+	if err == nil {
+		err = g.voidVotes(PartitionBits(to), voided)
+	}
+	if err != nil {
+		release()
+		return nil, err
+	}
+	return release, nil
+}
+
+// newGroupsByOld maps each existing replication group to the new groups that its buckets move to. When a bucket's
+// replication factor changes, the bucket moves to a new group. The new group inherits the old
+// group's watermarks and completed range transfers. Without the watermarks, purged data could
+// reappear, and a rebuilding replica would count toward quorums.
+func newGroupsByOld(from, to *ring.Epoch) map[int][]int {
+	if from == nil {
+		return nil
+	}
 	newGroups := make(map[int][]int)
-	for c := from.Columns() + 1; c <= to.Columns(); c++ {
+	for c := from.Columns() + 1; c <= to.Columns(); c++ { // ring.Epoch calls a replication group a column
 		resized, _ := to.Resized(c)
 		if resized.Shared() || resized.Made > from.Columns() {
 			continue // this node has never stored data of the group's buckets
 		}
 		newGroups[resized.Made] = append(newGroups[resized.Made], c)
 	}
-	if len(newGroups) == 0 {
-		return func() {}, nil
-	}
-	release := g.Lock()
-	if err := g.inheritGroupState(from, newGroups); err != nil {
-		release()
-		return nil, err
-	}
-	return release, nil
+	return newGroups
 }
 
 // inheritGroupState copies watermarks and completed range transfers from old replication groups to

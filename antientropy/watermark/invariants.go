@@ -11,6 +11,9 @@ func assertTransition(before, after storage.Watermarks) {
 	if after.Rebuilding && after.LowWatermark != 0 {
 		invariants.Failf("a rebuilding replica has a low watermark: %+v", after)
 	}
+	if after.Settled > after.LowWatermark {
+		invariants.Failf("a replica has settled more than it has received: %+v", after)
+	}
 	if after.LowWatermark != 0 && after.LowWatermark < before.LowWatermark {
 		invariants.Failf("the low watermark moves back from %+v to %+v", before, after)
 	}

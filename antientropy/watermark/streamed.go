@@ -42,18 +42,19 @@ func (t *Table) AdvanceStreamedWatermarks(ctx context.Context, updates []transfe
 	if err := t.opts.Store.WatermarkStore().CloseTimestamp(ctx, maxWatermark); err != nil {
 		return err
 	}
-	lowWatermarks := make(map[antientropy.GroupPartition]causal.HLC, len(updates))
+	byPartition := make(map[antientropy.GroupPartition]transfer.WatermarkUpdate, len(updates))
 	parts := func(bits int) (all []antientropy.GroupPartition) {
 		for _, r := range updates {
 			for _, part := range partitionsInRange(r.Group, r.FirstToken, r.LastToken, bits) {
-				all, lowWatermarks[part] = append(all, part), r.LowWatermark
+				all, byPartition[part] = append(all, part), r
 			}
 		}
 		return all
 	}
 	return t.updateSelected(ctx, parts, func(part antientropy.GroupPartition, c *storage.Watermarks) {
 		if !c.Rebuilding {
-			c.LowWatermark = max(c.LowWatermark, lowWatermarks[part])
+			c.LowWatermark = max(c.LowWatermark, byPartition[part].LowWatermark)
+			c.Settled = max(c.Settled, byPartition[part].Settled)
 		}
 	})
 }

@@ -98,10 +98,10 @@ func (t *Table) LocalPartitions() []antientropy.GroupPartition {
 	return out
 }
 
-// SetRebuilding marks a replica as rebuilding and clears its low watermark. It keeps the highest
-// known GC threshold.
+// SetRebuilding marks a replica as rebuilding and clears its low watermark and settled time. It keeps
+// the highest known GC threshold.
 func SetRebuilding(watermarks *storage.Watermarks, gcThreshold causal.HLC) {
-	watermarks.LowWatermark = 0
+	watermarks.LowWatermark, watermarks.Settled = 0, 0
 	watermarks.GCThreshold = max(watermarks.GCThreshold, gcThreshold)
 	watermarks.Rebuilding = true
 }

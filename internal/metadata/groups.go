@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -18,6 +19,13 @@ func (s *Snapshot) Groups() []int {
 	}
 	slices.Sort(out)
 	return slices.Compact(out)
+}
+
+// linearizableGroups is like Groups, but only for linearizable buckets.
+func (s *Snapshot) linearizableGroups() []int {
+	return slices.DeleteFunc(s.Groups(), func(group int) bool {
+		return !slices.ContainsFunc(s.Buckets(), func(b *Bucket) bool { return b.ReplicationGroup == group && b.Policy == causal.Linear })
+	})
 }
 
 // DistinctQuorums returns the distinct combinations of replication group, R and W among all

@@ -46,8 +46,9 @@ type Peers interface {
 type LocalData interface {
 	// PrepareEpochChange prepares the node for a newer epoch. It is called before the epoch is
 	// persisted, and may be called again after a failure. The Manager calls done once the epoch is
-	// installed or installation has failed.
-	PrepareEpochChange(from, to *ring.Epoch) (done func(), err error)
+	// installed or installation has failed. from is nil for the node's first epoch. linearGroups lists the
+	// replication groups that have linearizable buckets in the new epoch.
+	PrepareEpochChange(from, to *ring.Epoch, linearGroups []int) (done func(), err error)
 	// IsBucketDeleted reports whether the node has deleted a dropped bucket's data.
 	IsBucketDeleted(bucket uint64) bool
 }

@@ -96,8 +96,10 @@ func TestPurgeNeedsAllNodes(t *testing.T) {
 // fakeBucketData reports the data of all dropped buckets as deleted while *deleted is true.
 type fakeBucketData struct{ deleted *bool }
 
-func (fakeBucketData) PrepareEpochChange(_, _ *ring.Epoch) (func(), error) { return func() {}, nil }
-func (d fakeBucketData) IsBucketDeleted(uint64) bool                       { return *d.deleted }
+func (fakeBucketData) PrepareEpochChange(_, _ *ring.Epoch, _ []int) (func(), error) {
+	return func() {}, nil
+}
+func (d fakeBucketData) IsBucketDeleted(uint64) bool { return *d.deleted }
 
 // A node that was down while a bucket was dropped and purged still has the bucket's data. It lists
 // the bucket as dropped until the data is deleted.

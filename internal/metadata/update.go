@@ -98,8 +98,9 @@ func (m *Manager) updateLocked(change func(*Document) (*Document, error)) (chang
 	if next == cur {
 		return false, nil
 	}
-	if m.opts.Data != nil && cur.epoch != nil && next.epoch.Number > cur.epoch.Number {
-		finish, err := m.opts.Data.PrepareEpochChange(cur.epoch, next.epoch)
+	if m.opts.Data != nil && next.epoch != nil && (cur.epoch == nil || next.epoch.Number > cur.epoch.Number) {
+		groups := newSnapshot(next, m.current.Load().snap, m.orphanBucketIDs).linearizableGroups()
+		finish, err := m.opts.Data.PrepareEpochChange(cur.epoch, next.epoch, groups)
 		if err != nil {
 			return false, fmt.Errorf("failed to switch to ring epoch %d: %w", next.epoch.Number, err)
 		}

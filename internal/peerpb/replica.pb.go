@@ -3613,9 +3613,12 @@ type ReadRange struct {
 	// If true, the receiver may return `ReadRangeReply.leaf_hash`.
 	WantsLeafHash bool `protobuf:"varint,12,opt,name=wants_leaf_hash,json=wantsLeafHash,proto3" json:"wants_leaf_hash,omitempty"`
 	// If true, a receiver that returns a leaf hash reads and returns no items.
-	LeafHashOnly  bool `protobuf:"varint,13,opt,name=leaf_hash_only,json=leafHashOnly,proto3" json:"leaf_hash_only,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LeafHashOnly bool `protobuf:"varint,13,opt,name=leaf_hash_only,json=leafHashOnly,proto3" json:"leaf_hash_only,omitempty"`
+	// Like `wants_leaf_hash`, but only if every item in the leaf counts as the receiver's Paxos vote.
+	// Release 0.8 cannot tell, and ignores the field.
+	WantsVotedLeafHash bool `protobuf:"varint,14,opt,name=wants_voted_leaf_hash,json=wantsVotedLeafHash,proto3" json:"wants_voted_leaf_hash,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ReadRange) Reset() {
@@ -3735,6 +3738,13 @@ func (x *ReadRange) GetWantsLeafHash() bool {
 func (x *ReadRange) GetLeafHashOnly() bool {
 	if x != nil {
 		return x.LeafHashOnly
+	}
+	return false
+}
+
+func (x *ReadRange) GetWantsVotedLeafHash() bool {
+	if x != nil {
+		return x.WantsVotedLeafHash
 	}
 	return false
 }
@@ -8016,7 +8026,12 @@ type AttestReply struct {
 	Rebuilding []uint32 `protobuf:"varint,4,rep,packed,name=rebuilding,proto3" json:"rebuilding,omitempty"`
 	// The indexes in `hinted` for which the receiver has yet to hand over a former replica. They serve
 	// only to explain the round's failure.
-	HandingOver   []uint32 `protobuf:"varint,5,rep,packed,name=handing_over,json=handingOver,proto3" json:"handing_over,omitempty"`
+	HandingOver []uint32 `protobuf:"varint,5,rep,packed,name=handing_over,json=handingOver,proto3" json:"handing_over,omitempty"`
+	// The receiver's tombstone GC threshold for each requested partition. Release 0.8 sends none.
+	PurgeLevels []uint64 `protobuf:"fixed64,6,rep,packed,name=purge_levels,json=purgeLevels,proto3" json:"purge_levels,omitempty"`
+	// Set if `through` was zero: a time after which the receiver has lost no Paxos proposal that it
+	// had accepted. The receiver has also synced all its data. Release 0.8 does neither.
+	LastVoteLoss  uint64 `protobuf:"fixed64,7,opt,name=last_vote_loss,json=lastVoteLoss,proto3" json:"last_vote_loss,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8086,6 +8101,20 @@ func (x *AttestReply) GetHandingOver() []uint32 {
 	return nil
 }
 
+func (x *AttestReply) GetPurgeLevels() []uint64 {
+	if x != nil {
+		return x.PurgeLevels
+	}
+	return nil
+}
+
+func (x *AttestReply) GetLastVoteLoss() uint64 {
+	if x != nil {
+		return x.LastVoteLoss
+	}
+	return 0
+}
+
 // RaiseFloors completes a watermark round. The receiving owner may advance its low watermark for
 // the given partitions, provided that it is still the process that participated in the round.
 type RaiseFloors struct {
@@ -8094,7 +8123,10 @@ type RaiseFloors struct {
 	Floor   uint64                 `protobuf:"fixed64,2,opt,name=floor,proto3" json:"floor,omitempty"`
 	Parts   []*Parts               `protobuf:"bytes,3,rep,name=parts,proto3" json:"parts,omitempty"`
 	// The new tombstone GC threshold for each partition, in the order of `parts`.
-	PurgeLevels   []uint64 `protobuf:"fixed64,4,rep,packed,name=purge_levels,json=purgeLevels,proto3" json:"purge_levels,omitempty"`
+	PurgeLevels []uint64 `protobuf:"fixed64,4,rep,packed,name=purge_levels,json=purgeLevels,proto3" json:"purge_levels,omitempty"`
+	// For each partition, the time up to which Paxos ballots are settled, or zero. Release 0.8 sends
+	// none.
+	Settled       []uint64 `protobuf:"fixed64,5,rep,packed,name=settled,proto3" json:"settled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8153,6 +8185,13 @@ func (x *RaiseFloors) GetParts() []*Parts {
 func (x *RaiseFloors) GetPurgeLevels() []uint64 {
 	if x != nil {
 		return x.PurgeLevels
+	}
+	return nil
+}
+
+func (x *RaiseFloors) GetSettled() []uint64 {
+	if x != nil {
+		return x.Settled
 	}
 	return nil
 }
@@ -8478,6 +8517,9 @@ type PullRangeReply struct {
 	Slow bool `protobuf:"varint,9,opt,name=slow,proto3" json:"slow,omitempty"`
 	// True if the receiver serves client requests of any kind, also as a replica.
 	ClientTraffic bool `protobuf:"varint,10,opt,name=client_traffic,json=clientTraffic,proto3" json:"client_traffic,omitempty"`
+	// The time up to which Paxos ballots were settled on the receiver when it had the low watermark
+	// `floor`.
+	Settled       uint64 `protobuf:"fixed64,11,opt,name=settled,proto3" json:"settled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8580,6 +8622,13 @@ func (x *PullRangeReply) GetClientTraffic() bool {
 		return x.ClientTraffic
 	}
 	return false
+}
+
+func (x *PullRangeReply) GetSettled() uint64 {
+	if x != nil {
+		return x.Settled
+	}
+	return 0
 }
 
 // ReadMoves asks a node which range transfers it has completed. Both the set of completed transfers
@@ -10827,7 +10876,7 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\x04done\x18\x01 \x01(\bR\x04done\x12/\n" +
 	"\bpromised\x18\x02 \x01(\v2\x13.starling.v1.BallotR\bpromised\x12\x12\n" +
 	"\x04late\x18\x03 \x01(\bR\x04late\x12\x14\n" +
-	"\x05state\x18\x04 \x01(\fR\x05state\"\x96\x03\n" +
+	"\x05state\x18\x04 \x01(\fR\x05state\"\xc9\x03\n" +
 	"\tReadRange\x12\x1b\n" +
 	"\tbucket_id\x18\x01 \x01(\x06R\bbucketId\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x14\n" +
@@ -10844,7 +10893,8 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	" \x01(\v2\x15.starling.v1.SkipDeadR\x04skip\x12\x1b\n" +
 	"\tkeys_only\x18\v \x01(\bR\bkeysOnly\x12&\n" +
 	"\x0fwants_leaf_hash\x18\f \x01(\bR\rwantsLeafHash\x12$\n" +
-	"\x0eleaf_hash_only\x18\r \x01(\bR\fleafHashOnly\"r\n" +
+	"\x0eleaf_hash_only\x18\r \x01(\bR\fleafHashOnly\x121\n" +
+	"\x15wants_voted_leaf_hash\x18\x0e \x01(\bR\x12wantsVotedLeafHash\"r\n" +
 	"\bSkipDead\x12\x13\n" +
 	"\x05as_of\x18\x01 \x01(\x06R\x04asOf\x12#\n" +
 	"\rdigest_cutoff\x18\x02 \x01(\x06R\fdigestCutoff\x12\x14\n" +
@@ -11210,7 +11260,7 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\athrough\x18\x02 \x01(\x06R\athrough\x12(\n" +
 	"\x05parts\x18\x03 \x03(\v2\x12.starling.v1.PartsR\x05parts\x12\x1a\n" +
 	"\bexpedite\x18\x04 \x01(\bR\bexpedite\x12\x16\n" +
-	"\x06silent\x18\x05 \x03(\fR\x06silent\"\x9a\x01\n" +
+	"\x06silent\x18\x05 \x03(\fR\x06silent\"\xe3\x01\n" +
 	"\vAttestReply\x12\x18\n" +
 	"\aprocess\x18\x01 \x01(\x06R\aprocess\x12\x16\n" +
 	"\x06floors\x18\x02 \x03(\x06R\x06floors\x12\x16\n" +
@@ -11218,12 +11268,15 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\n" +
 	"rebuilding\x18\x04 \x03(\rR\n" +
 	"rebuilding\x12!\n" +
-	"\fhanding_over\x18\x05 \x03(\rR\vhandingOver\"\x8a\x01\n" +
+	"\fhanding_over\x18\x05 \x03(\rR\vhandingOver\x12!\n" +
+	"\fpurge_levels\x18\x06 \x03(\x06R\vpurgeLevels\x12$\n" +
+	"\x0elast_vote_loss\x18\a \x01(\x06R\flastVoteLoss\"\xa4\x01\n" +
 	"\vRaiseFloors\x12\x18\n" +
 	"\aprocess\x18\x01 \x01(\x06R\aprocess\x12\x14\n" +
 	"\x05floor\x18\x02 \x01(\x06R\x05floor\x12(\n" +
 	"\x05parts\x18\x03 \x03(\v2\x12.starling.v1.PartsR\x05parts\x12!\n" +
-	"\fpurge_levels\x18\x04 \x03(\x06R\vpurgeLevels\"\x12\n" +
+	"\fpurge_levels\x18\x04 \x03(\x06R\vpurgeLevels\x12\x18\n" +
+	"\asettled\x18\x05 \x03(\x06R\asettled\"\x12\n" +
 	"\x10RaiseFloorsReply\"m\n" +
 	"\n" +
 	"ReadClaims\x12(\n" +
@@ -11251,7 +11304,7 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\x05after\x18\x04 \x01(\fH\x00R\x05after\x88\x01\x01\x12\x12\n" +
 	"\x04have\x18\x05 \x03(\x06R\x04have\x12\x18\n" +
 	"\acompare\x18\x06 \x01(\bR\acompareB\b\n" +
-	"\x06_after\"\x9d\x02\n" +
+	"\x06_after\"\xb7\x02\n" +
 	"\x0ePullRangeReply\x12/\n" +
 	"\x05items\x18\x01 \x03(\v2\x19.starling.v1.ComparedItemR\x05items\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x12\x10\n" +
@@ -11264,7 +11317,8 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\aclients\x18\b \x01(\bR\aclients\x12\x12\n" +
 	"\x04slow\x18\t \x01(\bR\x04slow\x12%\n" +
 	"\x0eclient_traffic\x18\n" +
-	" \x01(\bR\rclientTraffic\"9\n" +
+	" \x01(\bR\rclientTraffic\x12\x18\n" +
+	"\asettled\x18\v \x01(\x06R\asettled\"9\n" +
 	"\tReadMoves\x12,\n" +
 	"\x05moves\x18\x01 \x03(\v2\x16.starling.v1.RangeMoveR\x05moves\"=\n" +
 	"\x0fReadRangeHashes\x12\f\n" +

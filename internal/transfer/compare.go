@@ -8,6 +8,7 @@ import (
 	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/merkle"
 	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/causal"
 )
 
 // A node may have to stream a range from several current owners (its sources). The sources mostly
@@ -209,7 +210,7 @@ func (c *comparison) fetchHashes(ctx context.Context, rng storage.Transfer) ([]m
 	if err := sr.streamer.opts.Clock.Observe(watermarks.Floor); err != nil {
 		return nil, err
 	}
-	if err := sr.acceptWatermarks(ctx, watermarks, c.started); err != nil {
+	if err := sr.acceptWatermarks(ctx, watermarks, causal.HLC(page.GetSettled()), c.started); err != nil {
 		return nil, err
 	}
 	sr.streamer.stats.recordPage(sr.task, page, 0)

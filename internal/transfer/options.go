@@ -48,6 +48,8 @@ type Store interface {
 type WatermarkUpdate struct {
 	Task
 	LowWatermark causal.HLC
+	// Settled is the time up to which the ballots of a fully read source were settled, or zero.
+	Settled causal.HLC
 }
 
 // Fetcher requests items from sources: the current owners from which a range is streamed.

@@ -3,6 +3,7 @@ package transfer
 import (
 	"time"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/base/backoff"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -13,8 +14,10 @@ type job struct {
 	Task
 	// sourcesRead is the set of nodes (sources) from which the whole range has been read.
 	sourcesRead map[ring.NodeID]bool
-	running     bool // a source is being read, or the range is about to be marked complete
-	done        bool // the range is durably marked complete
+	// settledBySource holds the settled times of the sources that this process has read.
+	settledBySource map[ring.NodeID]causal.HLC
+	running         bool // a source is being read, or the range is about to be marked complete
+	done            bool // the range is durably marked complete
 	// retryAt is the earliest time for the next attempt, and numFailures counts consecutive local
 	// failures.
 	retryAt     time.Time
@@ -81,6 +84,14 @@ func (j *job) hasEnoughSources(selfUsable bool) bool {
 	}
 	need := min(j.NumRequiredSources, j.numAvailableSources())
 	return have >= need && (have >= need+j.numExtraSources || !j.hasUnreadSource())
+}
+
+// settled returns the time up to which the local replica's ballots are settled, now that it has the data of its sources.
+func (j *job) settled() (settled causal.HLC) {
+	for source := range j.sourcesRead {
+		settled = max(settled, j.settledBySource[source])
+	}
+	return settled
 }
 
 // numAvailableSources counts the job's sources, including this node if it is one. It excludes

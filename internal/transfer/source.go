@@ -75,6 +75,7 @@ func (s PageServer) ReadPage(
 	watermarks := storage.WithWatermarks(before, after, causal.State{})
 	page.Floor, page.PurgeLevel, page.Sum = uint64(watermarks.Floor), uint64(watermarks.PurgeLevel),
 		Checksum(page.Items)
+	page.Settled = uint64(before.Settled)
 	if req.After == nil && !req.GetCompare() {
 		for _, l := range s.Store.MerkleTrees().Leaves(nil, buckets, first, last) {
 			page.Total += uint64(max(l.Items, 0))

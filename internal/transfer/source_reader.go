@@ -44,16 +44,19 @@ type sourceReader struct {
 	lastCommit storage.Commit
 	// bytesSinceCheckpoint counts the bytes fetched since the last checkpoint.
 	bytesSinceCheckpoint int64
+	// settled is the source's settled time, if the source has reported one that holds for the whole read.
+	settled causal.HLC
 }
 
-// readSource reads a task's entire range from one source, resuming from a valid checkpoint.
+// readSource reads a task's entire range from one source, resuming from a valid checkpoint. It returns
+// the source's settled time, or zero.
 func (s *Streamer) readSource(
 	ctx context.Context, r *streamRun, task Task, source ring.NodeID, activity *fetchActivity,
-) error {
+) (settled causal.HLC, _ error) {
 	defer s.opts.Budget.Stream.TrackWork()()
 	checkpoints, err := s.opts.Store.TransferLog().Progress(task.Transfer)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	sr := sourceReader{
 		streamer: s, epoch: r.epoch, task: task, source: source, activity: activity,
@@ -63,33 +66,33 @@ func (s *Streamer) readSource(
 	for _, checkpoint := range checkpoints {
 		if checkpoint.Epoch >= task.OwnersChangedEpoch &&
 			checkpoint.GCThreshold > s.opts.Store.WatermarksFor(task.Group, task.FirstToken).GCThreshold {
-			return errGCThresholdReset
+			return 0, errGCThresholdReset
 		}
 		if checkpoint.Source == storage.NodeID(source) && r.isCheckpointValid(task, checkpoint) {
 			sr.checkpoint, started = checkpoint, true
 		}
 	}
 	if sr.checkpoint.Done {
-		return nil
+		return 0, nil
 	}
 	subranges := []storage.Transfer{task.Transfer}
 	if !started {
 		if err := sr.throttle(ctx, budget.CompareRequestCost); err != nil {
-			return err
+			return 0, err
 		}
 		if subranges, started, err = sr.compareHashes(ctx); err != nil {
-			return err
+			return 0, err
 		}
 	}
 	if err := sr.readSubranges(ctx, subranges, started); err != nil {
-		return err
+		return 0, err
 	}
 	sr.checkpoint.Done = true
 	if err := s.opts.Store.TransferLog().SetProgress(ctx, sr.checkpoint); err != nil {
-		return err
+		return 0, err
 	}
 	s.stats.recordSourceDone(task)
-	return nil
+	return sr.settled, nil
 }
 
 func (sr *sourceReader) readSubranges(ctx context.Context, subranges []storage.Transfer, started bool) error {
@@ -186,7 +189,7 @@ func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64,
 	if err := opts.Clock.Observe(maxTimestamp); err != nil {
 		return 0, false, err
 	}
-	if err := sr.acceptWatermarks(ctx, watermarks, started); err != nil {
+	if err := sr.acceptWatermarks(ctx, watermarks, causal.HLC(page.GetSettled()), started); err != nil {
 		return 0, false, err
 	}
 	purges, err := sr.mergesForPurgedItems(ctx, page, watermarks)
@@ -277,7 +280,7 @@ func (sr *sourceReader) fetch(
 // acceptWatermarks validates the source's watermarks and raises the local GC threshold to the
 // source's if necessary. It must run before the page is merged. started is false for the source's
 // first reply, whose low watermark is recorded in the checkpoint.
-func (sr *sourceReader) acceptWatermarks(ctx context.Context, remote causal.State, started bool) error {
+func (sr *sourceReader) acceptWatermarks(ctx context.Context, remote causal.State, settled causal.HLC, started bool) error {
 	opts := sr.streamer.opts
 	localWatermarks := opts.Store.WatermarksFor(sr.task.Group, sr.task.FirstToken)
 	switch {
@@ -294,6 +297,9 @@ func (sr *sourceReader) acceptWatermarks(ctx context.Context, remote causal.Stat
 		return errGCThresholdReset
 	case !started:
 		sr.checkpoint.LowWatermark = remote.Floor
+	}
+	if remote.Floor == sr.checkpoint.LowWatermark { // a later round may have brought proposals that earlier pages lack
+		sr.settled = min(settled, remote.Floor)
 	}
 	if sr.task.State != ReplicaSplitting &&
 		remote.PurgeLevel > max(localWatermarks.GCThreshold, localWatermarks.LowWatermark) {

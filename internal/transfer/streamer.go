@@ -35,7 +35,8 @@ func New(opts Options) *Streamer {
 type jobResult struct {
 	job           *job
 	source        ring.NodeID
-	finalizedJobs []*job // jobs whose ranges the goroutine tried to mark complete
+	settled       causal.HLC // the result of readSource
+	finalizedJobs []*job     // jobs whose ranges the goroutine tried to mark complete
 	err           error
 }
 
@@ -60,6 +61,7 @@ func (s *Streamer) Stream(ctx context.Context, epoch uint64, tasks []Task) error
 	for _, task := range tasks {
 		r.jobs = append(r.jobs, &job{
 			Task: task, sourcesRead: make(map[ring.NodeID]bool), sourceRetryTimes: make(map[ring.NodeID]time.Time),
+			settledBySource: make(map[ring.NodeID]causal.HLC),
 		})
 	}
 	s.stats.begin(tasks, s.opts.Clock.WallTime())
@@ -205,7 +207,8 @@ func (r *streamRun) startRead(ctx context.Context, j *job, source ring.NodeID) {
 	r.streamer.stats.setSourceActive(source, true)
 	activity := r.activityFor(j, source)
 	go func() { // Stream waits for this goroutine
-		r.results <- jobResult{job: j, source: source, err: r.streamer.readSource(ctx, r, j.Task, source, activity)}
+		settled, err := r.streamer.readSource(ctx, r, j.Task, source, activity)
+		r.results <- jobResult{job: j, source: source, settled: settled, err: err}
 	}()
 }
 
@@ -228,7 +231,7 @@ func (r *streamRun) handleResult(ctx context.Context, result jobResult) error {
 		r.maxReads = min(r.maxReads+1, maxConcurrentReads)
 		j.awaitedBytes = 0
 		delete(r.sourceBackoffs, result.source)
-		j.sourcesRead[result.source], j.numFailures = true, 0
+		j.sourcesRead[result.source], j.settledBySource[result.source], j.numFailures = true, result.settled, 0
 		if err := r.enqueueIfReady(j); err != nil {
 			return err
 		}
@@ -322,7 +325,7 @@ func (r *streamRun) finalizeReadyJobs(ctx context.Context) error {
 		}
 		if j.State == ReplicaIncoming &&
 			lowWatermark > r.streamer.opts.Store.WatermarksFor(j.Group, j.FirstToken).LowWatermark {
-			updates = append(updates, WatermarkUpdate{j.Task, lowWatermark})
+			updates = append(updates, WatermarkUpdate{j.Task, lowWatermark, min(j.settled(), lowWatermark)})
 		}
 		jobs, markers = append(jobs, j), append(markers, j.marker)
 		if j.numFailures > 0 {

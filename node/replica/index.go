@@ -64,7 +64,7 @@ func (s *Service) ServeReadIndex(
 		reply.Entries, reply.Exhausted, err = s.replica.survey(ctx, epoch, id.Bucket, bounds.Start, limit)
 	case m.Token != nil && !s.store.MerkleTrees().NeedsRecount():
 		var page storage.TokenPage
-		page, err = s.store.Indexes().TokenEntries(ctx, id, m.GetToken(), bounds, limit)
+		page, err = s.store.Indexes().TokenEntries(ctx, id, int(m.GetGroup()), m.GetToken(), bounds, limit)
 		reply.Entries, reply.Exhausted = page.Entries, page.Exhausted
 		reply.LeafHistory, reply.Unvoted = page.LeafHistory, page.Unvoted
 	default:

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/protocol/register"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -11,12 +12,16 @@ import (
 // loadRange returns a page, its Merkle leaf hash or both. If req asks for the hash, all keys of the range
 // must have the given token.
 func (r *replica) loadRange(
-	ctx context.Context, req coordinator.RangeRequest, token ring.Token,
+	ctx context.Context, req coordinator.RangeRequest, token ring.Token, standing register.Standing,
 ) (coordinator.RangeReply, error) {
 	var mark storage.LeafMark
 	if req.WantsLeafHash {
 		var commit storage.Commit
-		mark, commit = r.store.MarkLeafOfToken(req.Bucket, uint64(token))
+		if req.LeafHashNeedsVotes {
+			mark, commit = r.store.MarkVotedLeaf(req.Bucket, uint64(token), standing)
+		} else {
+			mark, commit = r.store.MarkLeafOfToken(req.Bucket, uint64(token))
+		}
 		if hash := mark.Hash(); req.LeafHashOnly && !hash.IsZero() {
 			// The hash counts as a copy of every version in the leaf, so a crash must not undo any of them.
 			return coordinator.RangeReply{IsLeafHashOnly: true, LeafHash: hash}, commit.Wait(ctx)
@@ -25,7 +30,7 @@ func (r *replica) loadRange(
 	page, err := r.store.ReadPage(ctx, storage.RangeRequest{
 		Bucket: req.Bucket, Start: req.Start, End: req.End, Reverse: req.Reverse,
 		LimitItems: req.LimitItems, LimitBytes: req.LimitBytes, MaxItemBytes: req.MaxItemBytes, KeysOnly: req.KeysOnly,
-		AdmitLongRead: r.rangeSlots.acquire,
+		Standing: standing, AdmitLongRead: r.rangeSlots.acquire,
 	}, req.Skip)
 	if err != nil {
 		return coordinator.RangeReply{}, err

@@ -239,7 +239,8 @@ func (s *Service) ServeRange(ctx context.Context, _ ring.NodeID, req *peerpb.Pee
 		LimitBytes: int64(clampLimit(m.GetLimitBytes(), maxRangeBytes)), Epoch: req.GetEpoch(),
 		MaxItemBytes: int(min(m.GetMostItemBytes(), math.MaxInt32)),
 		Skip:         decodeSkipOptions(m.GetSkip()), KeysOnly: m.GetKeysOnly(),
-		WantsLeafHash: m.GetWantsLeafHash(), LeafHashOnly: m.GetLeafHashOnly(),
+		WantsLeafHash: m.GetWantsLeafHash() || m.GetWantsVotedLeafHash(), LeafHashOnly: m.GetLeafHashOnly(),
+		LeafHashNeedsVotes: m.GetWantsVotedLeafHash(),
 	})
 	if err != nil {
 		return nil, err

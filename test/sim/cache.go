@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/starling-db/starling/internal/protocol/register"
 	"github.com/starling-db/starling/test/history"
 )
 
@@ -45,7 +46,7 @@ func (r *run) checkCachedDigests(key history.Key) {
 		if n == nil {
 			continue
 		}
-		digest, _, _, digestErr := n.Store().StartGetDigest(r.storageKey(key))
+		digest, _, _, digestErr := n.Store().StartGetDigest(r.storageKey(key), register.Standing{})
 		state, err := n.Store().Get(context.Background(), r.storageKey(key))
 		if digestErr != nil || err != nil {
 			continue // the node has just crashed

@@ -29,11 +29,11 @@ var leafHashBugs = []Bug{
 var leafHashEdits = []edit{
 	// The pauses, which leafHashTest expects, let a write arrive on either side of the load.
 	insertAfter("node/replica/load.go", `"errors"`, `"time"`),
-	replace("node/replica/load.go", "reply.State, unvoted, commit, err = r.store.StartGet(key, req.MaxBytes)",
+	replace("node/replica/load.go", "reply.State, unvoted, commit, err = r.store.StartGet(key, req.MaxBytes, standing)",
 		`pause := func() { if string(key.Partition) == "leaf-race" { time.Sleep(100 * time.Microsecond) } }
 		earlyHash := mark.Hash()
 		pause()
-		reply.State, unvoted, commit, err = r.store.StartGet(key, req.MaxBytes)
+		reply.State, unvoted, commit, err = r.store.StartGet(key, req.MaxBytes, standing)
 		pause()
 		if req.WantsLeafHash && planted.Is("leaf-read-after-item") { mark, _ = r.store.MarkLeaf(key) }`),
 	insertAfter("node/replica/load.go", "Versions) > 0 {\n\t\treply.LeafHash = mark.Hash()",
