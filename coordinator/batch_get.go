@@ -3,9 +3,11 @@ package coordinator
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator/quorum"
+	"github.com/starling-db/starling/internal/limit/hedge"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -29,6 +31,9 @@ type GetBatchResult struct {
 // replica and compares them with digests from enough other owners to form a read quorum. Each of
 // those owners receives a single message that covers all of its items, and a second one for the items
 // that its leaf hashes did not confirm (see get_leaf.go).
+//
+// In a linearizable bucket, a digest covers the ballot, and matches no other unless the copy counts as a vote. The equal
+// digests of a majority therefore prove that Paxos has chosen the state.
 func (c *Coordinator) GetBatch(ctx context.Context, req GetBatchRequest) []GetBatchResult {
 	results := make([]GetBatchResult, len(req.Items))
 	placer := c.newBatchPlacer(BatchSettings{Bucket: req.Bucket, Group: req.Group, Policy: req.Policy})
@@ -55,6 +60,9 @@ func (c *Coordinator) GetBatch(ctx context.Context, req GetBatchRequest) []GetBa
 	now := c.clock.Peek()
 	for i, item := range b.items {
 		isCaughtUp := !local[i].AwaitsHints || item.hasCaughtUpOwner // otherwise Get asks further owners
+		if req.Policy == causal.Linear && !local[i].isFinal(now, len(item.plan.remoteOwners) > 0) {
+			continue
+		}
 		if local[i].OK && item.numMatchingDigests == len(item.plan.remoteOwners) && isCaughtUp {
 			results[item.index] = GetBatchResult{
 				OK: true, GetResult: GetResult{State: local[i].State, AsOf: now, Count: item.plan.quorumCount},
@@ -62,6 +70,12 @@ func (c *Coordinator) GetBatch(ctx context.Context, req GetBatchRequest) []GetBa
 		}
 	}
 	return results
+}
+
+// isFinal reports whether a local copy of a linearizable item can be returned as it is. A copy without a vote has a salted
+// digest, which needs a check only if it is not compared with those of other owners.
+func (r *BatchReadReply) isFinal(now causal.HLC, isCompared bool) bool {
+	return !needsPaxosRead(r.State, now) && (isCompared || r.Digest == r.State.Digest())
 }
 
 // inflightBatchGet holds the state of one GetBatch call.
@@ -76,6 +90,8 @@ type inflightBatchGet struct {
 	items    []batchGetItem   // the requested items that qualify for batching
 	keys     []causal.ItemKey // keys[i] is the key of items[i]
 	messages []*digestMessage // one digest request per remote owner
+	// hasSpareOwners is set if the read level lets Get do without a slow owner.
+	hasSpareOwners bool
 }
 
 // batchReadPlan names the owners that form a read quorum together with this node.
@@ -145,6 +161,7 @@ func (b *inflightBatchGet) plan(pl *placement) *batchReadPlan {
 	if tally.Verdict() != quorum.ReadAgreed {
 		return nil
 	}
+	b.hasSpareOwners = b.hasSpareOwners || 1+len(plan.remoteOwners) < pl.numOwners
 	plan.quorumCount = pl.quorumCountToReport(tally.WorstSetProgress(), tally.ProgressForSet)
 	return plan
 }
@@ -191,13 +208,22 @@ func (b *inflightBatchGet) readLocal(ctx context.Context, settings BatchSettings
 }
 
 // compareDigests counts, for each item, the remote owners that confirm the local state. When all owners
-// have answered, it returns the messages for a second round. It returns none if ctx ends first.
+// have answered, it returns the messages for a second round. It returns none if ctx ends first, or if an
+// owner is slow, so that Get can read that owner's items from others.
 func (b *inflightBatchGet) compareDigests(
 	ctx context.Context, answers <-chan *digestMessage, local []BatchReadReply,
 ) (again []*digestMessage) {
-	for range b.messages {
+	b.c.hedgeBudget.Earn(hedge.DefaultShare)
+	slow := time.NewTimer(b.hedgeDelay())
+	defer slow.Stop()
+	for numPending := len(b.messages); numPending > 0; {
 		select {
+		case <-slow.C:
+			if b.hasSpareOwners && len(answers) < numPending && b.c.hedgeBudget.TrySpend() {
+				return nil
+			}
 		case m := <-answers:
+			numPending--
 			if unconfirmed := b.compareAnswer(m, local); len(unconfirmed) > 0 {
 				again = append(again, &digestMessage{owner: m.owner, itemIndexes: unconfirmed})
 			}
@@ -208,6 +234,15 @@ func (b *inflightBatchGet) compareDigests(
 		}
 	}
 	return again
+}
+
+// hedgeDelay returns how long the owners may take to answer the messages before one is considered slow.
+func (b *inflightBatchGet) hedgeDelay() (delay time.Duration) {
+	for _, m := range b.messages {
+		forItems := time.Duration(len(m.itemIndexes)) * scanTimePerItem
+		delay = max(delay, b.c.cluster.HedgeDelay(m.owner)+b.c.crossDCAllowance(b.placer.epoch, m.owner)+forItems)
+	}
+	return delay
 }
 
 // compareAnswer counts one owner's confirmations, and returns the items whose leaf hashes differ.

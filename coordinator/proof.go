@@ -138,7 +138,7 @@ func (c *Coordinator) MajorityHas(ctx context.Context, req *PutRequest) bool {
 func (c *Coordinator) ProveBatch(ctx context.Context, req PutBatchRequest, indexes []int) (proven []bool) {
 	proven = make([]bool, len(indexes))
 	placer := c.newBatchPlacer(BatchSettings{Bucket: req.Bucket, Group: req.Group, Policy: req.Policy})
-	if placer == nil {
+	if placer == nil || req.Policy == causal.Linear {
 		return proven
 	}
 	// All timestamps are fixed before the time is read and the first node is asked.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator/quorum"
+	"github.com/starling-db/starling/internal/limit/hedge"
 )
 
 // collectReplies reads the page from R replicas of each owner set (see quorum.OwnerSet), and from further
@@ -29,8 +30,10 @@ func (r *inflightRange) collectReplies(ctx context.Context) ([]rangeAnswer, erro
 	if last := first[len(first)-1].Replica; r.plan.SlowOwners.Has(last) {
 		delay = min(delay, r.hedgeDelay(last))
 	}
+	r.c.hedgeBudget.Earn(hedge.DefaultShare)
 	hedge := time.NewTimer(delay)
 	defer hedge.Stop()
+	isOverdue := false // the read has waited so long that it hedges regardless of the budget
 	var stopWaiting <-chan time.Time
 	limitWait := func() { // see inflightGet.limitWait
 		if stopWaiting == nil {
@@ -62,6 +65,11 @@ func (r *inflightRange) collectReplies(ctx context.Context) ([]rangeAnswer, erro
 		case <-hedge.C:
 			if len(r.awaitedReplicas) > 0 && r.c.admission.WaitingForMemory(ctx) {
 				hedge.Reset(r.hedgeDelay(r.awaitedReplicas[0]))
+				continue
+			}
+			if !isOverdue && !r.mayHedge() {
+				isOverdue = true
+				hedge.Reset(batchTimeout(ctx))
 				continue
 			}
 			limitWait()
@@ -110,6 +118,7 @@ func (r *inflightRange) send(actions []quorum.Action, round rangeRound) {
 		to := r.candidates[a.Replica]
 		request := r.request()
 		request.WantsLeafHash = r.usesLeafHashes && !to.isFallback()
+		request.LeafHashNeedsVotes = r.req.linearizable()
 		request.LeafHashOnly = request.WantsLeafHash && round == firstRound && a.Kind == quorum.ReadDigest
 		handle := r.recorder.recordSend(traceEntry{replicaIndex: uint8(a.Replica), action: actionRange, hedged: hedged})
 		r.awaitedReplicas = append(r.awaitedReplicas, a.Replica)
@@ -153,6 +162,16 @@ func (r *inflightRange) countReply(a rangeAnswer) []quorum.Action {
 	r.readBytes = max(r.readBytes, a.reply.ReadBytes)
 	r.tally.MarkBehind(a.replica, a.reply.StillStreaming, a.reply.AwaitsHints)
 	return r.tally.RecordReply(a.replica, true, causal.Digest{})
+}
+
+// mayHedge reports whether a read whose hedge delay has passed may ask another replica. On a saturated node, every large
+// page exceeds that delay, so hedging has a budget unless a replica is known to be in trouble.
+func (r *inflightRange) mayHedge() bool {
+	isSuspect := func(replica int) bool {
+		node := r.candidates[replica].node
+		return node != r.c.self && r.c.cluster.Health(node) != Up
+	}
+	return len(r.awaitedReplicas) == 0 || slices.ContainsFunc(r.awaitedReplicas, isSuspect) || r.c.hedgeBudget.TrySpend()
 }
 
 // hedge marks waiting replicas as slow, oldest first, until the quorum state machine returns

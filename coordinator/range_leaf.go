@@ -11,6 +11,9 @@ import (
 // The items of one partition key lie in one Merkle leaf. In a query's first round, one replica therefore
 // returns the page with its leaf hash, and the others may return only their hashes, as in get_leaf.go. An
 // equal hash counts as a copy of the page. A replica with another hash is asked for its own page.
+//
+// In a linearizable read, a replica returns a hash only if all items of its leaf count as its votes. The equal hashes of a
+// majority then prove that Paxos has chosen every item of the page.
 
 // mayUseLeafHashes reports whether the first messages of a range read should ask for leaf hashes.
 //
@@ -22,7 +25,7 @@ func (r *inflightRange) mayUseLeafHashes(actions []quorum.Action) bool {
 	const tokenBytes = 8
 	req := &r.req
 	hasOneToken := len(req.Start) >= tokenBytes && bytes.HasPrefix(req.End, req.Start[:tokenBytes])
-	return hasOneToken && !req.replicasDiffer && !req.Explain && req.Policy != causal.Linear &&
+	return hasOneToken && !req.replicasDiffer && !req.Explain && (req.Policy != causal.Linear || req.linearizable()) &&
 		r.c.canCompareLeaves(r.pl, r.candidates, actions) && r.c.queryLeafBreaker.Allow(req.Bucket)
 }
 

@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"math/bits"
 	"slices"
 	"time"
 
@@ -37,7 +38,11 @@ func (r *inflightRange) readMerged(ctx context.Context) (mergedPage, error) {
 			return mergedPage{}, err
 		}
 		asOf := max(now, r.c.clock.Peek())
-		if isConfirmed(replies) {
+		if r.req.linearizable() && r.avoidReplicaWithoutVotes(replies) {
+			continue
+		}
+		isInDoubt := func(item RangeItem) bool { return item.StoredWithoutVote || needsPaxosRead(item.State, asOf) }
+		if isConfirmed(replies) && !(r.req.linearizable() && slices.ContainsFunc(replies[0].reply.Items, isInDoubt)) {
 			return confirmedPage(r.req.LimitItems, asOf, replies), nil
 		}
 		page := mergeResponses(r.req.Policy, r.req.Reverse, r.req.LimitItems, asOf, replies)
@@ -60,6 +65,29 @@ func (r *inflightRange) readMerged(ctx context.Context) (mergedPage, error) {
 			narrowing = false
 		}
 	}
+}
+
+// maxRereadsForVotes is the number of items that are cheaper to read singly than as a page of another replica.
+const maxRereadsForVotes = 8
+
+// avoidReplicaWithoutVotes reports whether the page should be read again from other owners, because many copies of one do not
+// count as votes. That is usual for a new owner, until the recent ballots are settled.
+func (r *inflightRange) avoidReplicaWithoutVotes(replies []rangeAnswer) bool {
+	if r.plan.Avoided != 0 || len(replies)+bits.OnesCount64(uint64(r.plan.SlowOwners)) >= r.plan.NumOwners {
+		return false
+	}
+	for _, a := range replies {
+		numUnvoted := 0
+		for i := range a.reply.Items {
+			if a.reply.Items[i].StoredWithoutVote {
+				numUnvoted++
+			}
+		}
+		if numUnvoted > maxRereadsForVotes {
+			r.plan.Avoided = r.plan.Avoided.With(a.replica)
+		}
+	}
+	return r.plan.Avoided != 0
 }
 
 // checkSpans returns the first conflict between the dead spans within the page, or nil.

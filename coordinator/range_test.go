@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/limit/hedge"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -232,6 +233,37 @@ func TestReadWaitsForSoleSlowOwner(t *testing.T) {
 		got, err := nodes[4].coord.Get(t.Context(), GetRequest{Item: item, Group: 3, R: 1, Sync: true, Accepts: StaleValue})
 		if err != nil || len(got.State.Versions) != 1 || got.Stale {
 			t.Errorf("%+v, %v", got, err)
+		}
+	})
+}
+
+// On a saturated node, every large page is slower than the hedge delay.
+func TestRangeHedgingHasBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 3)
+		item, nodes := c.itemHeldBy(2, 3)
+		hedgeDelay := nodes[0].coord.cluster.HedgeDelay(nodes[1].id)
+		read := func() time.Duration {
+			began := time.Now()
+			if _, err := nodes[0].coord.Range(t.Context(), firstPageRequest(item, 2)); err != nil {
+				t.Fatal(err)
+			}
+			return time.Since(began)
+		}
+		const numReads = 200
+		nodes[1].delay = 2 * hedgeDelay
+		numHedged := 0
+		for range numReads {
+			if read() == hedgeDelay {
+				numHedged++
+			}
+		}
+		if want := hedge.Burst + int(numReads*hedge.DefaultShare); numHedged < want-1 || numHedged > want {
+			t.Errorf("%d of %d slow reads were hedged, want %d", numHedged, numReads, want)
+		}
+		nodes[1].unresponsive = true
+		if took, limit := max(read(), read()), hedgeDelay+maxBatchTimeout; took != limit {
+			t.Errorf("without a budget, a read beside a silent owner took %v, want %v", took, limit)
 		}
 	})
 }

@@ -42,6 +42,8 @@ type GetPlan struct {
 	NumOwners int
 	// SlowOwners holds the owners that are known to answer late. The get waits for them only if it requires them.
 	SlowOwners ReplicaSet
+	// Avoided holds the owners that are contacted only after the others.
+	Avoided ReplicaSet
 	// OwnerSets is set if the get needs a quorum in several groups of owners: the old and new
 	// owners during a rebalance, or the owners in each datacenter. Each set has its own candidates,
 	// N and R. If OwnerSets is empty, all candidates form one set.
@@ -162,7 +164,7 @@ func (g *Get) nextCandidate(wanted ownerSetMask, excluded ReplicaSet) int {
 			continue
 		}
 		score := g.sets.numContaining(wanted, replica)
-		if score > 0 && replica < g.plan.NumOwners {
+		if score > 0 && replica < g.plan.NumOwners && !g.plan.Avoided.Has(replica) {
 			score += MaxOwnerSets // exceeds any fallback's score, so owners are preferred
 		}
 		if score > bestScore {

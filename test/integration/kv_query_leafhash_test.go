@@ -95,19 +95,6 @@ func TestLeafHashDoesNotConfirmEmptyPage(t *testing.T) {
 	})
 }
 
-func TestLinearizableQueriesUseNoLeafHashes(t *testing.T) {
-	testcluster.Test(t, func(t *testing.T) {
-		c := newLeafCluster(t, noItemCache)
-		c.createLinearizableBucket("line")
-		c.put(0, &pb.PutRequest{Bucket: "line", Key: key("p", "a"), Value: []byte("v")})
-		time.Sleep(time.Second) // lets the write reach every owner
-		c.checkQuery(0, &pb.QueryRequest{Bucket: "line"}, 1)
-		if n := c.metricSum("query_leaf_hash_matches_total"); n != 0 {
-			t.Errorf("%v leaf hashes confirmed a linearizable query", n)
-		}
-	})
-}
-
 // A second round to another datacenter would cost more than the hash saves.
 func TestQueriesAcrossDatacentersUseNoLeafHashes(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {

@@ -209,6 +209,24 @@ var transactionScripts = map[string]func(s *txnScript){
 			s.Errorf("the scan returned %d items, want 2", n)
 		}
 	},
+	"batch-of-locked-item": func(s *txnScript) {
+		s.payWithoutUnlock("apply payee")
+		got := s.c.BatchGet(s.Context(), payee.Bucket, []client.Key{payee.Key})[0]
+		if s.must(nil, got.Err); len(got.Result.Versions) != 1 {
+			s.Errorf("the batch returned %v, want the committed value", got.Result.Versions)
+		}
+	},
+	"query-of-locked-item": func(s *txnScript) {
+		s.payWithoutUnlock("apply payee")
+		n := 0
+		for _, err := range client.Items(s.c.Query(s.Context(), payee.Bucket, payee.Key.Partition, client.Range{})) {
+			s.must(nil, err)
+			n++
+		}
+		if n != 1 {
+			s.Errorf("the query returned %d items, want the committed one", n)
+		}
+	},
 	"snapshot-of-recurring-values": func(s *txnScript) {
 		// Move money to the payee only while the payee is being read. Consecutive read passes of
 		// the snapshot then see equal values, although they count that money twice.

@@ -24,6 +24,8 @@ var commitBugs = []Bug{
 	commitBug("locked-item-expires", "expiry-while-locked", "a locked item expires"),
 	commitBug("locked-item-is-purged", "purge-while-locked", "a locked tombstone is purged"),
 	commitBug("page-skips-locked-tombstone", "scan-of-locked-tombstone", "a scan omits a committed insert"),
+	commitBug("batch-ignores-lock", "batch-of-locked-item", "a batch of gets omits a committed insert"),
+	commitBug("confirmed-page-ignores-lock", "query-of-locked-item", "a query that a leaf hash confirms omits a committed insert"),
 	commitBug("snapshot-compares-values", "snapshot-of-recurring-values", "a snapshot misses a value that recurs"),
 }
 
@@ -60,8 +62,11 @@ var commitEdits = []edit{
 		`(v.transactionMeta().Lock == nil || planted.Is("locked-item-expires"))`),
 	replace("causal/purge.go", "v.transactionMeta().Lock == nil",
 		`(v.transactionMeta().Lock == nil || planted.Is("locked-item-is-purged"))`),
-	replace("coordinator/range.go", "item.state.Lock() == nil",
-		`(item.state.Lock() == nil || planted.Is("page-skips-locked-tombstone") && !item.state.Live())`),
+	replace("coordinator/linear_read.go", "s.Lock() != nil ||",
+		`s.Lock() != nil && !(planted.Is("page-skips-locked-tombstone") && !s.Live()) ||`),
+	extendExpr("coordinator/batch_get.go", "if req.Policy == causal.Linear", `&& !planted.Is("batch-ignores-lock")`),
+	extendExpr("coordinator/range_skip.go", "slices.ContainsFunc(replies[0].reply.Items, isInDoubt)",
+		`&& !planted.Is("confirmed-page-ignores-lock")`),
 	replace("node/transaction/snapshot.go", "x[0].Dot == y[0].Dot",
 		`(x[0].Dot == y[0].Dot || planted.Is("snapshot-compares-values") && slices.Equal(x[0].Value, y[0].Value))`),
 }
