@@ -135,7 +135,7 @@ var singleItemBugs = []Bug{
 		Description: "a node's counter writer sends only its last increment",
 	},
 	{
-		Name: "count-rejected-increment", DetectingTest: dataTypesTest,
+		Name: "count-rejected-increment", DetectingTest: dataTypesTest, TestSchedule: 2,
 		Description: "a node's counter writer keeps a rejected increment in its total",
 	},
 	{
@@ -267,7 +267,7 @@ var singleItemBugs = []Bug{
 		Description: "a batch read returns the local state although another replica's digest differs",
 	},
 	{
-		Name: "token-omits-writes", SwarmSeed: 23, DetectingTest: guaranteesTest, SeedSchedule: 4,
+		Name: "token-omits-writes", SwarmSeed: 23, DetectingTest: guaranteesTest,
 		Description: "a session token does not record writes, which breaks read-your-writes",
 	},
 	{
@@ -323,7 +323,7 @@ var singleItemBugs = []Bug{
 		Description: "a watermark round proceeds without an eligible coordinator that is down",
 	},
 	{
-		Name: "exchange-before-attest", DetectingTest: watermarksTest, TestSchedule: 2,
+		Name: "exchange-before-attest", DetectingTest: watermarksTest, TestSchedule: 3,
 		Description: "a watermark round runs anti-entropy before closing the timestamp",
 	},
 	{
@@ -379,7 +379,7 @@ var singleItemBugs = []Bug{
 		Description: "a former owner deletes writes that it has not sent to the current owners",
 	},
 	{
-		Name: "derive-from-stale-replica", SwarmSeed: 8,
+		Name: "derive-from-stale-replica", DetectingTest: "TestWritesThroughStaleReplica",
 		Description: "a former owner increments its copy of a counter that was deleted and purged",
 	},
 	{
