@@ -45,6 +45,28 @@ func (p *Plan) addLinearizableBucket(rng *rand.Rand) {
 
 const numLinearizableSessions = 3
 
+// readLinearizable takes turns between a get, a batch and a query, so that the checker holds all of them to the same rule.
+func (s *session) readLinearizable(ctx context.Context, key history.Key) (*pb.GetResponse, error) {
+	kv, options := s.kv(), &pb.ReadOptions{R: s.consistencyLevel(s.R), Mode: quorumMode(s.Strict)}
+	switch s.numReads++; s.numReads % 3 {
+	case 1:
+		resp, err := kv.BatchGet(ctx, &pb.BatchGetRequest{Bucket: s.Bucket, Keys: []*pb.ItemKey{keyOf(key)}, Options: options})
+		result, err := itemResult(resp.GetResults(), 0, err)
+		return result.GetOk(), err
+	case 2:
+		resp, err := kv.Query(ctx, &pb.QueryRequest{Bucket: s.Bucket, PartitionKey: []byte(key.Partition), Options: options})
+		for _, item := range resp.GetItems() {
+			if string(item.GetKey().GetSortKey()) == key.Sort {
+				return &pb.GetResponse{Versions: item.GetVersions(), Context: item.GetContext()}, nil
+			}
+		}
+		if len(resp.GetNextPageToken()) == 0 { // otherwise the page may have ended before the item
+			return &pb.GetResponse{}, err
+		}
+	}
+	return kv.Get(ctx, &pb.GetRequest{Bucket: s.Bucket, Key: keyOf(key), Options: options})
+}
+
 // increment increments the current counter, sometimes conditional on a minimum value.
 func (s *session) increment() {
 	item, amount := s.increments.Next()

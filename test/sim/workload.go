@@ -123,7 +123,7 @@ type session struct {
 	requestIDSource        *seededReader
 	libraryClient          *client.Client // nil if the session calls nodes directly
 	clientCoordinatedReads int            // client-coordinated reads; set by close
-	numValues              int
+	numValues, numReads    int
 	lastNode               int                           // the node that kv chose last
 	lastWriteContext       map[history.Key]causalContext // context of the session's last write to each item
 	savedWrites            []oldWrite                    // writes that may be repeated
@@ -579,6 +579,10 @@ func (s *session) read(op *history.Op) (causalContext, bool) {
 		var err error
 		if s.libraryClient != nil {
 			got, err = s.getByLibrary(ctx, key)
+			return nil, err
+		}
+		if s.bucket.Policy == history.Linear {
+			got, err = s.readLinearizable(ctx, key)
 			return nil, err
 		}
 		got, err = s.kv().Get(ctx, &pb.GetRequest{

@@ -43,7 +43,7 @@ func (w *worker) read(items ...int) (v groupValues, err error) {
 	op := &operation{start: w.clock.Add(1), outcome: outcomeRead}
 	ctx, results := context.Background(), make([]*client.Result, 1)
 	if len(items) == 1 {
-		results[0], err = w.randomClient().Get(ctx, refs[0].Bucket, refs[0].Key, client.Timeout(readTimeout))
+		results[0], err = w.readItem(ctx, refs[0])
 	} else {
 		results, err = w.randomClient().Transactions().Get(ctx, refs, client.Timeout(readTimeout))
 	}
@@ -56,6 +56,22 @@ func (w *worker) read(items ...int) (v groupValues, err error) {
 	}
 	w.record(w.group, op, nil)
 	return v, nil
+}
+
+// readItem takes turns between a get, a batch and a query, all of which must resolve the locks of transactions.
+func (w *worker) readItem(ctx context.Context, ref client.ItemRef) (*client.Result, error) {
+	c, timeout := w.randomClient(), client.Timeout(readTimeout)
+	switch w.numItemReads++; w.numItemReads % 3 {
+	case 1:
+		outcome := c.BatchGet(ctx, ref.Bucket, []client.Key{ref.Key}, timeout)[0]
+		return outcome.Result, outcome.Err
+	case 2:
+		for item, err := range client.Items(c.Query(ctx, ref.Bucket, ref.Key.Partition, client.Range{}, timeout)) {
+			return &client.Result{Versions: item.Versions, Resolved: item.Resolved, Context: item.Context}, err
+		}
+		return &client.Result{}, nil
+	}
+	return c.Get(ctx, ref.Bucket, ref.Key, timeout)
 }
 
 // write sends op and records its outcome. The end of ctx stops resends, but not a call in flight.

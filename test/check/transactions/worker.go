@@ -22,6 +22,8 @@ type worker struct {
 	group *group
 	// contexts holds the causal context of the last read of each item.
 	contexts [numItems]client.Context
+	// numItemReads counts the reads of a single item.
+	numItemReads int
 }
 
 // runRandomOp issues one random operation. Errors are expected, and the history records their outcomes.
