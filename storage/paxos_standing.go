@@ -2,9 +2,11 @@ package storage
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"slices"
+	"sync/atomic"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/protocol/register"
@@ -125,6 +127,32 @@ func (acc *Acceptor) ConfirmVotes(ctx context.Context) (lastLoss causal.HLC, err
 		return 0, err
 	}
 	defer acc.engine.ops.exit()
-	err = acc.engine.syncAll(ctx)
+	err = cmp.Or(acc.engine.forgetFastClock(ctx), acc.engine.syncAll(ctx))
 	return causal.HLC(acc.engine.lastVoteLoss.Load()), err
+}
+
+// forgetFastClock lowers the bounds that were taken from a clock that has since been set back. They would otherwise keep
+// ballots from being settled for as long as that clock was ahead.
+func (e *engine) forgetFastClock(ctx context.Context) error {
+	clock := e.clock.Load()
+	if clock == nil {
+		return ErrNoClock
+	}
+	lower := func(bound *atomic.Uint64) {
+		old := bound.Load()
+		bound.CompareAndSwap(old, min(old, uint64(latestClusterTime(clock))))
+	}
+	lower(&e.lastVoteLoss)
+	now := uint64(latestClusterTime(clock))
+	for i := range stripeCount {
+		if e.stripes[i].newestUnvoted.Load() <= now {
+			continue
+		}
+		if err := e.lockStripes(ctx, i); err != nil {
+			return err
+		}
+		lower(&e.stripes[i].newestUnvoted)
+		e.stripes.unlock(i)
+	}
+	return nil
 }

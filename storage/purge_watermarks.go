@@ -135,6 +135,12 @@ func (ws *WatermarkStore) Set(ctx context.Context, bits int, changed []Watermark
 	}
 	old := ws.table.Load()
 	next := old.repartition(bits)
+	changed = slices.Clone(changed)
+	for i := range changed { // the caller may have read the entry from one part of a partition that is now merged
+		if c := &changed[i]; !c.empty() {
+			c.Void = max(c.Void, next.byPartition[[2]int{c.Group, c.Partition}].Void)
+		}
+	}
 	if err := ws.closeTimestampAfterRebuild(ctx, next, changed); err != nil {
 		return err
 	}

@@ -17,6 +17,7 @@ func assertTransition(before, after storage.Watermarks) {
 	if after.LowWatermark != 0 && after.LowWatermark < before.LowWatermark {
 		invariants.Failf("the low watermark moves back from %+v to %+v", before, after)
 	}
+	after.Void = 0 // an owner keeps it
 	cleared := after == storage.Watermarks{Group: after.Group, Partition: after.Partition}
 	if !cleared && !before.Rebuilding && after.GCThreshold < before.GCThreshold {
 		invariants.Failf("the GC threshold moves back from %+v to %+v", before, after)

@@ -150,10 +150,17 @@ func (t *Table) updateSelected(
 	}
 	var changed []storage.Watermarks
 	for _, p := range parts(bits) {
-		c := t.opts.Store.WatermarksFor(p.Group, uint64(p.Partition)<<(64-bits))
+		token := uint64(p.Partition) << (64 - bits)
+		c := t.opts.Store.WatermarksFor(p.Group, token)
 		c.Group, c.Partition = p.Group, p.Partition
 		before := c
-		if update(p, &c); c != before {
+		update(p, &c)
+		// The caller may have chosen to clear the partition before an epoch gave it back to this node.
+		if epoch := t.opts.Metadata.Epoch(); c.Void < before.Void &&
+			epoch.IsOwner(epoch.PartitionOf(ring.Token(token)), p.Group, t.opts.Self) {
+			c.Void = before.Void
+		}
+		if c != before {
 			if invariants.Enabled {
 				assertTransition(before, c)
 			}

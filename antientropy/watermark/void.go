@@ -41,8 +41,9 @@ func keepsVotes(from, to *ring.Epoch, self ring.NodeID, p, group int) bool {
 
 // voidVotes makes the votes that this node has cast so far void in the given partitions. The messages that have brought
 // the epoch have advanced the clock past every ballot that a majority of the former owners had promised.
+// The wall time is left out, because a wrong one would keep the node from voting until that time.
 func (g *Guard) voidVotes(bits int, parts []antientropy.GroupPartition) error {
-	now, changed := g.clock.Peek(), make([]storage.Watermarks, len(parts))
+	now, changed := g.clock.Latest(), make([]storage.Watermarks, len(parts))
 	for i, p := range parts {
 		c := g.store.WatermarksFor(p.Group, uint64(p.Partition)<<(64-bits))
 		c.Group, c.Partition, c.Void = p.Group, p.Partition, max(c.Void, now)

@@ -163,3 +163,26 @@ func TestFewerOwnersDoNotChooseOldProposal(t *testing.T) {
 		c.checkValueSurvivesRebalance(o[2], o[0], read, replicationChange("line", 3))
 	})
 }
+
+// An owner starts with a clock that is a day ahead, and learns of a rebalance before the clock is corrected.
+func TestFastClockDoesNotOutlastCorrection(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newRegisters(t, testcluster.Options{Nodes: 3, SpareNodes: 1}, 3, costRepairInterval)
+		c.startSpareNodes(3)
+		must(t, c.stageRingChanges(0, c.ringChange(pb.RingChange_KIND_ADD, 3), c.ringChange(pb.RingChange_KIND_LEAVE, 1)))
+		c.Isolate(2)
+		resp, err := c.Admin(0).ApplyChanges(t.Context(), &pb.ApplyChangesRequest{})
+		must(t, err)
+		c.Crash(2)
+		c.waitRebalanced(0, resp.GetEpoch()+1)
+		c.SetClockOffset(2, 24*time.Hour)
+		c.Heal()
+		c.Start(2)
+		c.Eventually("the owner has the ring", func() bool { return c.Node(2).Epoch().Number > resp.GetEpoch() })
+		c.SetClockOffset(2, 0)
+
+		time.Sleep(2 * costSettleTime)
+		c.load("p")
+		c.checkCheapReads("after the correction", 2, "p")
+	})
+}
