@@ -18,6 +18,9 @@ type GetBatchRequest struct {
 	R      int           // read consistency level
 	Policy causal.Policy // the bucket's conflict policy
 	Items  []causal.ItemKey
+	// MayHedge lets the batch give up on a slow owner after the hedge delay. That pays only if the items are cheap to
+	// handle singly.
+	MayHedge bool
 }
 
 // GetBatchResult is the result of one read in a batch.
@@ -41,7 +44,7 @@ func (c *Coordinator) GetBatch(ctx context.Context, req GetBatchRequest) []GetBa
 		return results
 	}
 	defer c.runningWork.Done()
-	b := &inflightBatchGet{c: c, placer: placer, readLevel: req.R}
+	b := &inflightBatchGet{c: c, placer: placer, readLevel: req.R, mayHedge: req.MayHedge}
 	for i, item := range req.Items {
 		b.add(i, item)
 	}
@@ -90,8 +93,8 @@ type inflightBatchGet struct {
 	items    []batchGetItem   // the requested items that qualify for batching
 	keys     []causal.ItemKey // keys[i] is the key of items[i]
 	messages []*digestMessage // one digest request per remote owner
-	// hasSpareOwners is set if the read level lets Get do without a slow owner.
-	hasSpareOwners bool
+	// mayHedge is GetBatchRequest.MayHedge, unless the read level needs all owners.
+	mayHedge bool
 }
 
 // batchReadPlan names the owners that form a read quorum together with this node.
@@ -161,7 +164,7 @@ func (b *inflightBatchGet) plan(pl *placement) *batchReadPlan {
 	if tally.Verdict() != quorum.ReadAgreed {
 		return nil
 	}
-	b.hasSpareOwners = b.hasSpareOwners || 1+len(plan.remoteOwners) < pl.numOwners
+	b.mayHedge = b.mayHedge && 1+len(plan.remoteOwners) < pl.numOwners
 	plan.quorumCount = pl.quorumCountToReport(tally.WorstSetProgress(), tally.ProgressForSet)
 	return plan
 }
@@ -219,7 +222,7 @@ func (b *inflightBatchGet) compareDigests(
 	for numPending := len(b.messages); numPending > 0; {
 		select {
 		case <-slow.C:
-			if b.hasSpareOwners && len(answers) < numPending && b.c.hedgeBudget.TrySpend() {
+			if b.mayHedge && len(answers) < numPending && b.c.hedgeBudget.TrySpend() {
 				return nil
 			}
 		case m := <-answers:

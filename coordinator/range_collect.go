@@ -33,7 +33,7 @@ func (r *inflightRange) collectReplies(ctx context.Context) ([]rangeAnswer, erro
 	r.c.hedgeBudget.Earn(hedge.DefaultShare)
 	hedge := time.NewTimer(delay)
 	defer hedge.Stop()
-	isOverdue := false // the read has waited so long that it hedges regardless of the budget
+	hasAskedBudget, hedgedTo := false, -1
 	var stopWaiting <-chan time.Time
 	limitWait := func() { // see inflightGet.limitWait
 		if stopWaiting == nil {
@@ -43,6 +43,10 @@ func (r *inflightRange) collectReplies(ctx context.Context) ([]rangeAnswer, erro
 	for {
 		switch r.tally.Verdict() {
 		case quorum.ReadAgreed:
+			// A hedged read that wins shows a slow replica rather than saturation, so it gets its token back.
+			if slices.ContainsFunc(r.replies, func(a rangeAnswer) bool { return a.replica == hedgedTo }) {
+				r.c.hedgeBudget.Earn(1)
+			}
 			return r.replies, nil
 		case quorum.ReadFailed:
 			return nil, r.quorumError(ctx.Err())
@@ -67,13 +71,15 @@ func (r *inflightRange) collectReplies(ctx context.Context) ([]rangeAnswer, erro
 				hedge.Reset(r.hedgeDelay(r.awaitedReplicas[0]))
 				continue
 			}
-			if !isOverdue && !r.mayHedge() {
-				isOverdue = true
-				hedge.Reset(batchTimeout(ctx))
-				continue
+			if !hasAskedBudget && len(r.awaitedReplicas) > 0 {
+				if hasAskedBudget = true; !r.mayHedge() {
+					hedge.Reset(batchTimeout(ctx)) // a replica that is silent for so long is not merely busy
+					continue
+				}
 			}
 			limitWait()
 			if last := r.hedge(); last >= 0 {
+				hedgedTo = last
 				hedge.Reset(r.hedgeDelay(last))
 			}
 		case <-stopWaiting:
@@ -171,7 +177,7 @@ func (r *inflightRange) mayHedge() bool {
 		node := r.candidates[replica].node
 		return node != r.c.self && r.c.cluster.Health(node) != Up
 	}
-	return len(r.awaitedReplicas) == 0 || slices.ContainsFunc(r.awaitedReplicas, isSuspect) || r.c.hedgeBudget.TrySpend()
+	return slices.ContainsFunc(r.awaitedReplicas, isSuspect) || r.c.hedgeBudget.TrySpend()
 }
 
 // hedge marks waiting replicas as slow, oldest first, until the quorum state machine returns

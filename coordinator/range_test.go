@@ -237,33 +237,45 @@ func TestReadWaitsForSoleSlowOwner(t *testing.T) {
 	})
 }
 
-// On a saturated node, every large page is slower than the hedge delay.
+type hedgeCounter struct {
+	noopMetrics
+	n int
+}
+
+func (c *hedgeCounter) RecordHedgedRead() { c.n++ }
+
 func TestRangeHedgingHasBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newFakeCluster(t, 3)
+		c, hedges := newFakeCluster(t, 3), new(hedgeCounter)
 		item, nodes := c.itemHeldBy(2, 3)
+		nodes[0].coord.metrics = hedges
 		hedgeDelay := nodes[0].coord.cluster.HedgeDelay(nodes[1].id)
-		read := func() time.Duration {
-			began := time.Now()
-			if _, err := nodes[0].coord.Range(t.Context(), firstPageRequest(item, 2)); err != nil {
-				t.Fatal(err)
-			}
-			return time.Since(began)
-		}
 		const numReads = 200
-		nodes[1].delay = 2 * hedgeDelay
-		numHedged := 0
-		for range numReads {
-			if read() == hedgeDelay {
-				numHedged++
+		slowestOfReads := func() (slowest time.Duration) {
+			for range numReads {
+				began := time.Now()
+				if _, err := nodes[0].coord.Range(t.Context(), firstPageRequest(item, 2)); err != nil {
+					t.Fatal(err)
+				}
+				slowest = max(slowest, time.Since(began))
+				time.Sleep(time.Second) // lets the abandoned read end
 			}
+			return slowest
 		}
-		if want := hedge.Burst + int(numReads*hedge.DefaultShare); numHedged < want-1 || numHedged > want {
-			t.Errorf("%d of %d slow reads were hedged, want %d", numHedged, numReads, want)
+
+		// On a saturated cluster, every large page is slower than the hedge delay.
+		nodes[1].delay, nodes[2].delay = 2*hedgeDelay, 2*hedgeDelay
+		slowestOfReads()
+		if want := hedge.Burst + int(numReads*hedge.DefaultShare); hedges.n < want-1 || hedges.n > want {
+			t.Errorf("%d of %d slow reads were hedged, want %d", hedges.n, numReads, want)
 		}
-		nodes[1].unresponsive = true
-		if took, limit := max(read(), read()), hedgeDelay+maxBatchTimeout; took != limit {
-			t.Errorf("without a budget, a read beside a silent owner took %v, want %v", took, limit)
+
+		nodes[1].unresponsive, nodes[2].delay, nodes[0].coord.hedgeBudget = true, 0, hedge.Budget{}
+		if took, want := slowestOfReads(), hedgeDelay+maxBatchTimeout; took != want {
+			t.Errorf("without a budget, a read beside a silent owner took %v, want %v", took, want)
+		}
+		if took := slowestOfReads(); took != hedgeDelay {
+			t.Errorf("after hedged reads have won, a read beside a silent owner took %v, want %v", took, hedgeDelay)
 		}
 	})
 }

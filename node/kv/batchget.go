@@ -97,7 +97,7 @@ func (s *Service) tryBatchedRead(ctx context.Context, req *pb.BatchGetRequest) [
 		return out
 	}
 	results := s.coordinator.GetBatch(ctx, coordinator.GetBatchRequest{
-		Bucket: bucket.ID, Group: first.Group, R: first.R, Policy: first.Policy, Items: items,
+		Bucket: bucket.ID, Group: first.Group, R: first.R, Policy: first.Policy, Items: items, MayHedge: true,
 	})
 	for i := range results {
 		if results[i].OK {
