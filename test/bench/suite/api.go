@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net/http"
 	"slices"
 
 	"golang.org/x/sync/errgroup"
@@ -49,9 +48,12 @@ func (s *suite) measureAPI(ctx context.Context) error {
 	}
 	clients := map[string]*apiClient{}
 	for _, store := range s.opts.stores {
-		c := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: s.opts.clients}, Timeout: httpTimeout}
-		defer c.CloseIdleConnections()
-		clients[store] = &apiClient{c, s.apiAddrs[store]}
+		c, err := s.openAPIClient(ctx, store)
+		if err != nil {
+			return fmt.Errorf("open %s: %w", store, err)
+		}
+		defer c.http.CloseIdleConnections()
+		clients[store] = c
 		if err := s.loadThroughAPI(ctx, store, clients[store]); err != nil {
 			return fmt.Errorf("load %s: %w", store, err)
 		}

@@ -14,7 +14,6 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/tools/bench"
 	"github.com/starling-db/starling/test/bench/others"
-	"github.com/starling-db/starling/test/probe"
 )
 
 // Measurements of the app suite.
@@ -140,7 +139,7 @@ func (s *suite) openAppStore(ctx context.Context, store string) (*others.Store, 
 		}
 		return open[store](ctx, s.references[store].addrs, s.opts.clients)
 	}
-	c, err := client.Open(ctx, probe.ClientAddrs(s.clusters[store].Servers))
+	c, err := s.openClient(ctx, store)
 	if err != nil {
 		return nil, err
 	}

@@ -33,13 +33,26 @@ type bucketClient struct {
 	replicas int
 }
 
+// openClient connects to a store, with --production as productionUser. The caller must close the client.
+func (s *suite) openClient(ctx context.Context, store string) (*client.Client, error) {
+	config, err := s.userTLS(store)
+	if err != nil {
+		return nil, err
+	}
+	var opts []client.Option
+	if config != nil {
+		opts = append(opts, client.WithTLS(config))
+	}
+	return client.Open(ctx, probe.ClientAddrs(s.clusters[store].Servers), opts...)
+}
+
 // openBucket connects to a store and creates the bucket if necessary. The caller must close it.
 func (s *suite) openBucket(ctx context.Context, store string) (*bucketClient, error) {
 	return s.openNamedBucket(ctx, store, bucketName)
 }
 
 func (s *suite) openNamedBucket(ctx context.Context, store, name string) (*bucketClient, error) {
-	c, err := client.Open(ctx, probe.ClientAddrs(s.clusters[store].Servers))
+	c, err := s.openClient(ctx, store)
 	if err != nil {
 		return nil, err
 	}

@@ -142,8 +142,8 @@ func (r bulkRun) measureImport(ctx context.Context, dir string) (report, error) 
 		var result struct {
 			Rows int `json:"rows"`
 		}
-		err := runAndDecodeJSON(ctx, &result, r.opts.binaries[r.store],
-			"import", bucketName, file, "--partition-key", "id", "--addr", addrs, "-o", "json")
+		args := []string{"import", bucketName, file, "--partition-key", "id", "--addr", addrs, "-o", "json"}
+		err := runAndDecodeJSON(ctx, &result, r.opts.binaries[r.store], append(args, r.userFlags(r.store)...)...)
 		if err == nil && result.Rows != rows {
 			return fmt.Errorf("imported %d rows, want %d", result.Rows, rows)
 		}

@@ -59,7 +59,7 @@ func (s *suite) measureWork(store string, rows int, work func() error) (report, 
 		cpu += bench.PerMillionOps(used, uint64(rows))
 	}
 	all := bench.OpStats{Succeeded: uint64(rows), PerSecond: float64(rows) / seconds}
-	return report{Result: &bench.Result{Seconds: seconds, Total: all}, ServerCPU: &cpu}, nil
+	return report{Result: &bench.Result{Seconds: seconds, Total: all}, ServerCPU: &cpu}, s.checkResidentMemory(store)
 }
 
 // awaitIdle waits for a store's background work to finish, for at most idleTimeout.

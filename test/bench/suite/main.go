@@ -71,6 +71,7 @@ the setup of both Starling builds, and omit the other stores:
   --production  Turns on TLS, access control and continuous backup to a directory. Each node sees a
                 cgroup memory limit of 1 GiB in a mount namespace of its own, which requires unshare.
                 The kernel does not enforce the limit; the benchmark fails if a run ends above it.
+                This flag also applies to the bulk, api and app suites.
 
 --suite bulk runs each measurement on a new cluster: BatchPut of 16-byte rows (small) and of 1 KiB
 rows (large), BatchGet of the small rows (get), and "starling import" of small JSON rows (import).

@@ -49,7 +49,7 @@ var (
 var suitesByFlag = map[string][]string{
 	"floor": {ycsbSuite}, "nats": {ycsbSuite, appSuite}, "etcd": {ycsbSuite, appSuite}, "redis": {ycsbSuite, bulkSuite, appSuite},
 	"workloads": {ycsbSuite}, "items": {ycsbSuite, apiSuite, appSuite}, "value-bytes": {ycsbSuite}, "distribution": {appSuite},
-	"conflict": {ycsbSuite}, "rate": timedSuites, "production": {ycsbSuite},
+	"conflict": {ycsbSuite}, "rate": timedSuites, "production": {ycsbSuite, bulkSuite, apiSuite, appSuite},
 	"duration": timedSuites, "warmup": timedSuites, "clients": timedSuites,
 	"measure":    {bulkSuite, sizeSuite, apiSuite, appSuite, queueSuite},
 	"small-rows": {bulkSuite}, "large-rows": {bulkSuite}, "import-rows": {bulkSuite},

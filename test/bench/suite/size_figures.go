@@ -34,14 +34,22 @@ func figure(key string) func(report) float64 {
 	return func(r report) float64 { return r.Figures[key] }
 }
 
+// nodeMetrics returns the metrics of one of a cluster's nodes. With --production, the keys omit labels.
+func (s *suite) nodeMetrics(ctx context.Context, c *spawn.Cluster, n *spawn.Server) (map[string]float64, error) {
+	if s.opts.production {
+		return productionCluster{c}.scrape(ctx, n)
+	}
+	return scrape(ctx, n)
+}
+
 // sumMetrics adds up the metrics of the nodes that have been started.
-func sumMetrics(ctx context.Context, nodes []*spawn.Server) (map[string]float64, error) {
+func (s *suite) sumMetrics(ctx context.Context, c *spawn.Cluster) (map[string]float64, error) {
 	sum := map[string]float64{}
-	for _, n := range nodes {
+	for _, n := range c.Servers {
 		if n.PID() == 0 {
 			continue
 		}
-		metrics, err := scrape(ctx, n)
+		metrics, err := s.nodeMetrics(ctx, c, n)
 		if err != nil {
 			return nil, err
 		}
@@ -57,7 +65,7 @@ func (s *suite) countRecords(ctx context.Context, store string, measure func() (
 	if !isStarling(store) {
 		return measure()
 	}
-	before, err := sumMetrics(ctx, s.clusters[store].Servers)
+	before, err := s.sumMetrics(ctx, s.clusters[store])
 	if err != nil {
 		return report{}, err
 	}
@@ -65,7 +73,7 @@ func (s *suite) countRecords(ctx context.Context, store string, measure func() (
 	if err != nil {
 		return report{}, err
 	}
-	after, err := sumMetrics(ctx, s.clusters[store].Servers)
+	after, err := s.sumMetrics(ctx, s.clusters[store])
 	rep.Figures = map[string]float64{}
 	for figure, metric := range map[string]string{
 		recordsRead: "starling_storage_records_examined_total", "peer_requests": "starling_peer_requests_sent_total",

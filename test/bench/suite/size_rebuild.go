@@ -58,7 +58,7 @@ func (s *suite) measureRebuild(ctx context.Context, store string) (report, error
 
 func (s *suite) awaitRebuild(ctx context.Context, c *spawn.Cluster, items int) error {
 	return s.await(ctx, c.Servers, func() error {
-		m, err := sumMetrics(ctx, c.Servers)
+		m, err := s.sumMetrics(ctx, c)
 		if err != nil {
 			return err
 		}

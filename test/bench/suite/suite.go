@@ -157,9 +157,7 @@ func (s *suite) runStarlingBench(
 	} else {
 		more = append(more, "--conflict", s.opts.conflict)
 	}
-	if s.opts.production {
-		more = append(more, "--cert-dir", productionCluster{s.clusters[backingStore(name)]}.userCerts())
-	}
+	more = append(more, s.userFlags(backingStore(name))...)
 	args := append([]string{
 		"bench", "-o", "json", "--workload", workload, "--distribution", distribution,
 		"--strict", "--consistency", "quorum", "--durability", "sync",
@@ -170,8 +168,8 @@ func (s *suite) runStarlingBench(
 	}, more...)
 	var r report
 	err := runAndDecodeJSON(ctx, &r, s.opts.binaries[backingStore(name)], args...)
-	if err == nil && s.opts.production {
-		err = checkResidentMemory(r)
+	if err == nil {
+		err = s.checkResidentMemory(backingStore(name))
 	}
 	if err != nil {
 		return r, fmt.Errorf("workload %s on %s: %w", workload, name, err)
