@@ -21,16 +21,31 @@ const (
 	stopTimeout  = 30 * time.Second
 )
 
+// spawnOptions holds the properties in which the clusters of one benchmark can differ.
+type spawnOptions struct {
+	binary string
+	nodes  int
+	args   []string
+}
+
+func (o *options) spawnOptions(store string) spawnOptions {
+	return spawnOptions{o.binaries[store], o.nodes, o.nodeArgs(store)}
+}
+
 // startCluster starts the nodes of the current build or of the release, and waits until they accept
 // requests.
 func (s *suite) startCluster(ctx context.Context, name, parent string) error {
+	return s.startClusterWith(ctx, name, parent, s.opts.spawnOptions(name))
+}
+
+func (s *suite) startClusterWith(ctx context.Context, name, parent string, o spawnOptions) error {
 	dir := filepath.Join(parent, name)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
 	c, err := spawn.NewCluster(spawn.Options{
-		Nodes: s.opts.nodes, Name: name, Binary: s.opts.binaries[name], Dir: dir,
-		Args: s.opts.nodeArgs(name), Env: s.opts.serverEnv(), OwnProcessGroup: true,
+		Nodes: o.nodes, Name: name, Binary: o.binary, Dir: dir,
+		Args: o.args, Env: s.opts.serverEnv(), OwnProcessGroup: true,
 	})
 	if err != nil {
 		return err
@@ -41,12 +56,9 @@ func (s *suite) startCluster(ctx context.Context, name, parent string) error {
 			return err
 		}
 	}
-	if s.opts.suite == apiSuite || slices.ContainsFunc(s.opts.measurements, usesHTTP) {
-		if s.apiAddrs[name], err = spawn.FreeAddrs(len(c.Servers)); err != nil {
+	if s.opts.suite == apiSuite || s.opts.suite == featuresSuite || slices.ContainsFunc(s.opts.measurements, usesHTTP) {
+		if err := s.enableAPI(name, c.Servers...); err != nil {
 			return err
-		}
-		for i, n := range c.Servers {
-			n.Args = append(n.Args, "--api-addr", s.apiAddrs[name][i], "--api-shutdown-delay", "0")
 		}
 	}
 	for _, n := range c.Servers {
@@ -59,6 +71,19 @@ func (s *suite) startCluster(ctx context.Context, name, parent string) error {
 		return productionCluster{c}.activate(ctx)
 	}
 	return awaitReady(ctx, c.Servers)
+}
+
+// enableAPI gives API ports to a store's nodes, which must not have started.
+func (s *suite) enableAPI(store string, nodes ...*spawn.Server) error {
+	addrs, err := spawn.FreeAddrs(len(nodes))
+	if err != nil {
+		return err
+	}
+	for i, n := range nodes {
+		n.Args = append(n.Args, "--api-addr", addrs[i], "--api-shutdown-delay", "0")
+	}
+	s.apiAddrs[store] = append(s.apiAddrs[store], addrs...)
+	return nil
 }
 
 // startNodes starts the nodes that are not running, and waits until all accept requests.

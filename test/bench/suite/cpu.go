@@ -24,7 +24,7 @@ func (s *suite) pids(store string) (pids []int) {
 	switch {
 	case store == storePebble:
 		return []int{os.Getpid()}
-	case isStarling(store):
+	case s.clusters[store] != nil:
 		for _, n := range s.clusters[store].Servers {
 			if n.PID() != 0 { // the node has been started
 				pids = append(pids, n.PID())

@@ -58,7 +58,7 @@ the exit code.
 
 --release checks for regressions against another starling binary. In the ycsb, bulk, size, api and app suites,
 each measurement may use at most 1.1 times that binary's server CPU time per operation, and must
-reach 0.85 times its throughput.
+reach 0.85 times its throughput. The features suite has only the first of these targets.
 
 --suite ycsb runs YCSB workloads A, B and C and the update-only workload W. The other stores are a
 minimal baseline ("floor"), and Redis, NATS and etcd if they are installed. Three flags vary
@@ -71,7 +71,7 @@ the setup of both Starling builds, and omit the other stores:
   --production  Turns on TLS, access control and continuous backup to a directory. Each node sees a
                 cgroup memory limit of 1 GiB in a mount namespace of its own, which requires unshare.
                 The kernel does not enforce the limit; the benchmark fails if a run ends above it.
-                This flag also applies to the bulk, api and app suites.
+                This flag also applies to the bulk, api, app and features suites.
 
 --suite bulk runs each measurement on a new cluster: BatchPut of 16-byte rows (small) and of 1 KiB
 rows (large), BatchGet of the small rows (get), and "starling import" of small JSON rows (import).
@@ -104,6 +104,16 @@ ten items of a partition key. --rate measures their cost at a fixed rate.
 etcd. Four mixes of gets and sets use items of 1 KiB in a siblings bucket, chosen by --distribution
 (default-get, default-95-5, default-50-50, default-set). The others are sets of one such item (hot-set),
 queries of 100 items of 100 bytes (query-100), and transactions that write two items of 1 KiB (transaction).
+
+--suite features measures the server CPU time of each feature through the Go client, the HTTP API and the
+DynamoDB API, with a small and a large input (Linux only). With --release, two clusters run at once, and each
+run of a case consists of four slices of --duration in the order ABBA. Change feeds require --production.
+
+  --only   Selects cases by regular expressions. A case has a name like go/linear/query/1000x100B,
+           http/siblings/put/1x100KiB or dynamodb/BatchGetItem/100x100B.
+  --after  Repeats the reads on a new cluster of the current build, once a node's replacement, a join or a
+           restart of all nodes has settled. Each read may use at most 1.2 times the CPU time that it
+           uses on a fresh cluster of the same size.
 
 --suite growth runs each request type and background job with one and ten times the items, the deleted
 items and the buckets. Its target is that no count more than doubles without a known reason.
@@ -154,6 +164,9 @@ func run(ctx context.Context, o options, out *os.File) (err error) {
 	defer func() { err = errors.Join(err, s.stop()) }()
 	if scalingSuites[o.suite] != nil {
 		return s.runScalingSuite(ctx)
+	}
+	if o.suite == featuresSuite {
+		return s.runFeatures(ctx)
 	}
 	if err := s.measure(ctx); err != nil {
 		return err

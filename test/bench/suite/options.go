@@ -24,6 +24,8 @@ const (
 	apiSuite  = "api"
 	appSuite  = "app"
 
+	featuresSuite = "features"
+
 	growthSuite    = "growth"
 	queueSuite     = "queue"
 	enduranceSuite = "endurance"
@@ -49,8 +51,8 @@ var (
 var suitesByFlag = map[string][]string{
 	"floor": {ycsbSuite}, "nats": {ycsbSuite, appSuite}, "etcd": {ycsbSuite, appSuite}, "redis": {ycsbSuite, bulkSuite, appSuite},
 	"workloads": {ycsbSuite}, "items": {ycsbSuite, apiSuite, appSuite}, "value-bytes": {ycsbSuite}, "distribution": {appSuite},
-	"conflict": {ycsbSuite}, "rate": timedSuites, "production": {ycsbSuite, bulkSuite, apiSuite, appSuite},
-	"duration": timedSuites, "warmup": timedSuites, "clients": timedSuites,
+	"conflict": {ycsbSuite}, "rate": timedSuites, "production": {ycsbSuite, bulkSuite, apiSuite, appSuite, featuresSuite},
+	"duration": concurrentSuites, "warmup": timedSuites, "clients": concurrentSuites, "after": {featuresSuite},
 	"measure":    {bulkSuite, sizeSuite, apiSuite, appSuite, queueSuite},
 	"small-rows": {bulkSuite}, "large-rows": {bulkSuite}, "import-rows": {bulkSuite},
 	"rows": {sizeSuite}, "scan-rows": {sizeSuite}, "overwrites": {sizeSuite},
@@ -64,10 +66,13 @@ var suitesByFlag = map[string][]string{
 }
 
 // comparingSuites lists the suites that compare several stores.
-var comparingSuites = []string{ycsbSuite, bulkSuite, sizeSuite, apiSuite, appSuite}
+var comparingSuites = []string{ycsbSuite, bulkSuite, sizeSuite, apiSuite, appSuite, featuresSuite}
 
-// timedSuites lists the suites whose runs have a fixed duration.
+// timedSuites lists the suites whose runs have a warm-up and a fixed duration.
 var timedSuites = []string{ycsbSuite, sizeSuite, apiSuite, appSuite}
+
+// concurrentSuites lists the suites in which a number of clients send requests for a fixed time.
+var concurrentSuites = append(slices.Clone(timedSuites), featuresSuite)
 
 // options holds the command-line flags.
 type options struct {
@@ -90,6 +95,10 @@ type options struct {
 	keepData                                      bool
 	jsonPath, profileDir, dir                     string
 
+	// casePatterns holds --only in the features suite, cases the cases that it selects, and afterEvents --after.
+	casePatterns, afterEvents []string
+	cases                     []featureCase
+
 	// stores lists the stores to measure, and binaries maps their names to executables.
 	stores   []string
 	binaries map[string]string
@@ -97,14 +106,15 @@ type options struct {
 
 func (o *options) addCommonFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&o.suite, "suite", ycsbSuite, "suite to run: ycsb, bulk, size, api, app, growth, queue or endurance")
+	f.StringVar(&o.suite, "suite", ycsbSuite, "suite to run: ycsb, bulk, size, api, app, features, growth, queue or endurance")
 	f.StringVar(&o.starlingBinary, "starling", "", "path of the starling binary (default: built by the script)")
 	f.StringVar(&o.releaseBinary, "release", "", `starling binary to check for regressions against (the store "release")`)
 	f.StringSliceVar(&o.settings, "setting", nil,
 		"extra server setting for the current build, such as --item-cache-bytes=200MiB (repeatable)")
 	f.StringSliceVar(&o.releaseSettings, "release-setting", nil, "extra server setting for the release (repeatable)")
 	f.StringSliceVar(&o.onlyStores, "only", nil, "stores to measure: "+strings.Join(storeNames, ", ")+
-		" (default: all of the suite that are installed, except linear, direct and transactions)")
+		" (default: all of the suite that are installed, except linear, direct and transactions); "+
+		"in the features suite, regular expressions for the cases to measure")
 	f.IntVar(&o.nodes, "nodes", 3, "number of Starling nodes")
 	f.IntVar(&o.maxProcs, "procs", 0, "GOMAXPROCS of each server; 0 divides the machine's cores evenly")
 	f.IntVar(&o.runs, "runs", 5, "number of runs per measurement; the median is reported")
@@ -126,9 +136,12 @@ func (o *options) addSuiteFlags(cmd *cobra.Command) {
 	f.IntVar(&o.items, "items", 100_000, "number of items to load first; the app suite's default is 10000")
 	f.StringVar(&o.distribution, "distribution", string(bench.Uniform), "distribution of the keys: uniform or zipfian")
 	f.IntVar(&o.valueBytes, "value-bytes", 1024, "size of each value in bytes")
-	f.DurationVar(&o.duration, "duration", 10*time.Second, "duration of each run")
+	f.DurationVar(&o.duration, "duration", 10*time.Second, "duration of each run; in the features suite, of each slice, by default "+
+		defaultSlice.String())
 	f.DurationVar(&o.warmup, "warmup", 2*time.Second, "warm-up time before each run")
-	f.IntVar(&o.clients, "clients", 64, "number of concurrent clients")
+	f.IntVar(&o.clients, "clients", 64, fmt.Sprint("number of concurrent clients; the features suite's default is ",
+		defaultFeatureClients))
+	f.StringSliceVar(&o.afterEvents, "after", nil, "events after which to repeat the reads: replacement, join or restart")
 	f.StringVar(&o.conflict, "conflict", conflictLWW, "conflict policy of the bucket: lww, siblings or linear")
 	f.IntVar(&o.rate, "rate", 0, "operations to start per second, at random intervals (default: no limit)")
 	f.BoolVar(&o.production, "production", false,
@@ -159,12 +172,17 @@ func usagef(format string, args ...any) error { return usageError{fmt.Errorf(for
 // validateAndResolve validates the flags and fills in the values that derive from them.
 func (o *options) validateAndResolve(cmd *cobra.Command) error {
 	if suiteStores[o.suite] == nil {
-		return usagef("--suite %s: want ycsb, bulk, size, api, app, growth, queue or endurance", o.suite)
+		return usagef("--suite %s: want ycsb, bulk, size, api, app, features, growth, queue or endurance", o.suite)
 	}
 	for _, name := range slices.Sorted(maps.Keys(suitesByFlag)) {
 		if cmd.Flags().Changed(name) && !slices.Contains(suitesByFlag[name], o.suite) {
 			return usagef("--%s does not apply to --suite %s, only to %s",
 				name, o.suite, strings.Join(suitesByFlag[name], " and "))
+		}
+	}
+	if o.suite == featuresSuite {
+		if err := o.resolveFeatures(cmd); err != nil {
+			return err
 		}
 	}
 	if err := o.checkValues(); err != nil {
@@ -235,10 +253,40 @@ func (o *options) checkValues() error {
 	case o.joinTime < rampUpTime || o.reclaimTime < 0 || max(o.joinTime, o.reclaimTime) >= awaitTimeout:
 		return usagef("--join-time must be at least %v, --reclaim-time not negative, and both less than %v",
 			rampUpTime, awaitTimeout)
-	case o.duration < time.Second || o.warmup < 0:
+	case o.duration < time.Second && o.suite != featuresSuite || o.warmup < 0:
 		return usagef("--duration must be at least 1s, --warmup not negative")
 	}
 	return o.scaling.validate()
+}
+
+// resolveFeatures applies the defaults of the features suite, selects its cases and validates --after.
+func (o *options) resolveFeatures(cmd *cobra.Command) (err error) {
+	if !cmd.Flags().Changed("duration") {
+		o.duration = defaultSlice
+	}
+	if !cmd.Flags().Changed("clients") {
+		o.clients = defaultFeatureClients
+	}
+	if o.duration < minSlice {
+		return usagef("--duration must be at least %v for the features suite", minSlice)
+	}
+	o.casePatterns, o.onlyStores = o.onlyStores, nil
+	if o.cases, err = selectFeatureCases(o.casePatterns, o.production); err != nil {
+		return err
+	}
+	for i, event := range o.afterEvents {
+		switch {
+		case clusterEvents[event] == nil:
+			return usagef("--after: %q is none of replacement, join and restart", event)
+		case slices.Contains(o.afterEvents[:i], event):
+			return usagef("--after: %s is listed twice", event)
+		case o.nodes < numReplicas:
+			return usagef("--after requires at least %d nodes", numReplicas)
+		case len(readCases(o.cases)) == 0:
+			return usagef("--after repeats only reads, which --only excludes")
+		}
+	}
+	return nil
 }
 
 // resolveMeasurements validates --measure and --profile for the bulk, size, api, app and queue suites.

@@ -144,6 +144,8 @@ var suiteStores = map[string][]string{
 	apiSuite:  {storeStarling, storeRelease},
 	appSuite:  {storeStarling, storeRelease, storeRedis, "nats", storeEtcd},
 
+	featuresSuite: {storeStarling, storeRelease},
+
 	growthSuite: {storeStarling}, queueSuite: {storeStarling}, enduranceSuite: {storeStarling},
 }
 

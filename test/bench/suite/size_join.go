@@ -154,10 +154,10 @@ func (j *joinRun) apply(ctx context.Context) (err error) {
 	return err
 }
 
-// progress returns the number of ranges that former owners have yet to drop. It returns an error until the
-// rebalance has committed and all ranges have been streamed.
-func (j *joinRun) progress(ctx context.Context) (leftovers int, err error) {
-	view, err := j.bucket.DescribeRing(ctx)
+// rebalanceProgress returns the number of ranges that former owners have yet to drop. It returns an error until
+// the rebalance of the epoch has committed and all ranges have been streamed.
+func rebalanceProgress(ctx context.Context, c *client.Client, epoch uint64) (leftovers int, err error) {
+	view, err := c.DescribeRing(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -170,10 +170,19 @@ func (j *joinRun) progress(ctx context.Context) (leftovers int, err error) {
 		}
 		leftovers += m.Progress.Leftovers
 	}
-	if view.Moving || view.Epoch < j.epoch {
+	if view.Moving || view.Epoch < epoch {
 		return 0, errors.New("the rebalance has not committed")
 	}
 	return leftovers, nil
+}
+
+// checkCleanedUp returns an error until the rebalance of the epoch has ended and the former owners have dropped their ranges.
+func checkCleanedUp(ctx context.Context, c *client.Client, epoch uint64) error {
+	leftovers, err := rebalanceProgress(ctx, c, epoch)
+	if leftovers > 0 {
+		return fmt.Errorf("the former owners have yet to drop %d ranges", leftovers)
+	}
+	return err
 }
 
 // measureCost measures the join and a final step, per item moved. The throughput excludes that step, which
@@ -188,7 +197,7 @@ func (j *joinRun) measureCost(ctx context.Context, afterStreaming func() error) 
 				return err
 			}
 			err := j.await(ctx, j.nodes, func() error {
-				_, err := j.progress(ctx)
+				_, err := rebalanceProgress(ctx, j.bucket.Client, j.epoch)
 				return err
 			})
 			if err != nil {
@@ -206,13 +215,7 @@ func (j *joinRun) measureCost(ctx context.Context, afterStreaming func() error) 
 
 // awaitCleanup waits until the former owners have dropped their ranges, and for the resulting compactions.
 func (j *joinRun) awaitCleanup(ctx context.Context) error {
-	err := j.await(ctx, j.nodes, func() error {
-		leftovers, err := j.progress(ctx)
-		if leftovers > 0 {
-			return fmt.Errorf("the former owners have yet to drop %d ranges", leftovers)
-		}
-		return err
-	})
+	err := j.await(ctx, j.nodes, func() error { return checkCleanedUp(ctx, j.bucket.Client, j.epoch) })
 	if err != nil {
 		return err
 	}
@@ -308,7 +311,7 @@ func (j *joinRun) sampleStreaming(ctx context.Context) ([]streamSample, error) {
 		}
 		samples = append(samples, streamSample{time.Since(start), metrics["starling_transfer_bytes_total"]})
 		if time.Since(start) < j.opts.joinTime {
-			_, err = j.progress(ctx)
+			_, err = rebalanceProgress(ctx, j.bucket.Client, j.epoch)
 		}
 		return err
 	})
