@@ -26,6 +26,7 @@ func TestAPI(t *testing.T) {
 		"paging": testPaging, "page size": testPageSize, "contention": testContention,
 		"unknown outcome": testUnknownOutcome, "failed batch": testFailedBatchCommit, "index race": testIndexRace,
 		"unnormalized": testUnnormalizedValues, "unprojected filter": testUnprojectedFilter,
+		"undecoded attributes": testUndecodedAttributes,
 	})
 }
 

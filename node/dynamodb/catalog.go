@@ -1,7 +1,6 @@
 package dynamodb
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -17,8 +16,6 @@ import (
 	"github.com/starling-db/starling/internal/base/backoff"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/metadata"
-	"github.com/starling-db/starling/internal/protocol/tableitem"
-	"github.com/starling-db/starling/node/dynamodb/attr"
 	"github.com/starling-db/starling/node/dynamodb/table"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -59,33 +56,6 @@ func newTableInfo(b *metadata.Bucket) *tableInfo {
 		return err != nil || !hasFieldsOf(native, &ix)
 	})
 	return &tableInfo{s, b}
-}
-
-// decodeItem decodes the versions that a read of key returned. It returns nil for a missing item.
-func (t *tableInfo) decodeItem(key client.Key, versions []client.Version) (attr.Item, error) {
-	item, _, err := t.decodeStoredItem(key, versions)
-	return item, err
-}
-
-// decodeStoredItem is like decodeItem; see attr.ParseStoredItem for isNormalized.
-func (t *tableInfo) decodeStoredItem(key client.Key, versions []client.Version) (_ attr.Item, isNormalized bool, _ error) {
-	if len(versions) == 0 {
-		return nil, true, nil
-	}
-	pending, text := tableitem.Split(versions[0].Value)
-	if pending != nil && text == nil {
-		return nil, true, nil
-	}
-	item, isNormalized, err := attr.ParseStoredItem(text)
-	if err == nil {
-		itemKey, _ := t.KeyOf(item) // on error, itemKey is empty and the comparison fails
-		if bytes.Equal(itemKey.Partition, key.Partition) && bytes.Equal(itemKey.Sort, key.Sort) {
-			return item, isNormalized, nil
-		}
-		err = errors.New("its key attributes do not match its key")
-	}
-	return nil, false, invalidf("the value of key %s in table %s is not a DynamoDB item (%v); overwrite or delete it",
-		key, t.Name, err)
 }
 
 // tableCache avoids decoding a schema for every request. The zero value is an empty cache.

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/protocol/tableitem"
 	"github.com/starling-db/starling/node/dynamodb/attr"
 	"github.com/starling-db/starling/node/dynamodb/expr"
 )
@@ -68,6 +67,7 @@ type itemRead struct {
 	target
 	projection *expr.Projection
 	filter     *expr.Condition // an item that does not match is reported as absent
+	names      []string        // the attributes to decode
 }
 
 type getParams struct {
@@ -82,34 +82,26 @@ func (r *request) parseGet(ctx context.Context, in *getParams) (read itemRead, e
 	if err := p.Finish(); err != nil {
 		return read, asValidationError(err)
 	}
-	read.target, err = r.resolveItemTarget(ctx, in.TableName, in.Key)
-	return read, err
+	if read.target, err = r.resolveItemTarget(ctx, in.TableName, in.Key); err != nil {
+		return read, err
+	}
+	read.names = read.table.attributesToDecode(read.projection.Attributes())
+	return read, nil
 }
 
 // project returns the requested attributes of a stored item, or nil if the item does not exist. size
 // is the size of the whole item.
 func (read itemRead) project(stored *client.Result) (_ json.RawMessage, size int, _ error) {
-	item, err := read.table.decodeItem(read.key, stored.Versions)
+	item, err := read.table.decodePartialItem(read.key, stored.Versions, read.names)
 	switch {
-	case item == nil:
+	case item.attributes == nil:
 		return nil, 0, err
-	case !read.filter.Matches(item):
-		return nil, item.Size(), nil
+	case !read.filter.Matches(item.attributes):
+		return nil, item.size, nil
 	case read.projection == nil:
-		_, text := tableitem.Split(stored.Versions[0].Value)
-		return text, item.Size(), nil
+		return item.text, item.size, nil
 	}
-	return read.projection.Apply(item).Encode(), item.Size(), nil
-}
-
-// storedBytes returns the length of an item's JSON, or 0 if it does not exist.
-func storedBytes(versions []client.Version) int { return len(storedValue(versions)) }
-
-func storedValue(versions []client.Version) []byte {
-	if len(versions) == 0 {
-		return nil
-	}
-	return versions[0].Value
+	return read.projection.Apply(item.attributes).Encode(), item.size, nil
 }
 
 type getItemInput struct {

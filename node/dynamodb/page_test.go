@@ -125,6 +125,45 @@ func testUnnormalizedValues(c apiCaller) {
 		c.do("Scan", "%s", table).wantOK("Items.0.v=" + want)
 		c.do("Query", `%s,"KeyConditionExpression":"k = :k","ExpressionAttributeValues":{":k":{"S":"a"}}`, table).
 			wantOK("Items.0.v=" + want)
+		c.do("GetItem", "%s,%s", table, keyA).wantOK("Item.v=" + want)
+	}
+}
+
+// testUndecodedAttributes checks that the attributes that a read does not decode are returned and counted.
+func testUndecodedAttributes(c apiCaller) {
+	c.do("CreateTable", `"TableName":"partial","BillingMode":"PAY_PER_REQUEST","KeySchema":[{"AttributeName":"k","KeyType":"HASH"}],
+		"AttributeDefinitions":[{"AttributeName":"k","AttributeType":"S"},{"AttributeName":"x","AttributeType":"N"}],
+		"GlobalSecondaryIndexes":[{"IndexName":"byX","KeySchema":[{"AttributeName":"x","KeyType":"HASH"}],
+		"Projection":{"ProjectionType":"INCLUDE","NonKeyAttributes":["included"]}}]`).wantOK()
+	const t = `"TableName":"partial","ReturnConsumedCapacity":"TOTAL"`
+	const projected = `"included":{"S":"i"},"k":{"S":"a"},"x":{"N":"1"}`
+	item := `{"big":{"S":"` + strings.Repeat("b", readUnitBytes) + `"},"f":{"N":"2"},` + projected + `}`
+	c.do("PutItem", `%s,"Item":%s`, t, item).wantOK()
+	const wholeItem, filter = "ConsumedCapacity.CapacityUnits=1", `"FilterExpression":"attribute_exists(f)"`
+	c.do("GetItem", "%s,%s", t, keyA).wantOK("Item="+item, wholeItem)
+	c.do("GetItem", `%s,%s,"ProjectionExpression":"f"`, t, keyA).wantOK(`Item={"f":{"N":"2"}}`, wholeItem)
+	c.do("Scan", "%s,%s", t, filter).wantOK("Items.0="+item, wholeItem)
+	c.do("Scan", `%s,%s,"ProjectionExpression":"x"`, t, filter).wantOK(`Items.0={"x":{"N":"1"}}`, wholeItem)
+	c.do("Scan", `%s,%s,"IndexName":"byX","Limit":1`, t, filter).
+		wantOK("Items.0={"+projected+"}", "LastEvaluatedKey.x.N=1", "ConsumedCapacity.CapacityUnits=0.5")
+	const statement = `SELECT x FROM partial WHERE k = 'a' AND f = 2`
+	c.execute(statement).wantOK(`Items.0={"x":{"N":"1"}}`)
+	c.do("BatchExecuteStatement", `"Statements":[{"Statement":%q}]`, statement).wantOK(`Responses.0.Item={"x":{"N":"1"}}`)
+}
+
+// TestReadsDoNotBuildCopiedAttributes is not parallel, because it measures the allocations of the whole process.
+func TestReadsDoNotBuildCopiedAttributes(t *testing.T) {
+	const numMaps = 10_000
+	c := startCluster(t, 1, "")
+	table := c.createTable("nested")
+	list := strings.Repeat(`,{"M":{"sku":{"S":"abc"}}}`, numMaps)[1:]
+	c.do("PutItem", `%s,"Item":{"k":{"S":"a"},"v":{"L":[%s]}}`, table, list).wantOK()
+	for operation, members := range map[string]string{"GetItem": table + "," + keyA, "Scan": table} {
+		var got response
+		allocations := testing.AllocsPerRun(3, func() { got = c.do(operation, "%s", members) })
+		if !strings.Contains(got.body, list) || allocations > numMaps {
+			t.Errorf("%s took %v allocations, and returned %.100s", operation, allocations, got.body)
+		}
 	}
 }
 

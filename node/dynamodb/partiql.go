@@ -84,11 +84,7 @@ func (r *request) executeStatement(ctx context.Context, in *executeStatementInpu
 }
 
 func plannerSchema(key table.Key) expr.KeySchema {
-	schema := expr.KeySchema{NumPartition: len(key.Partition), CheckValues: key.CheckValues}
-	for _, a := range key.Attributes() {
-		schema.Names = append(schema.Names, a.Name)
-	}
-	return schema
+	return expr.KeySchema{Names: key.Names(), NumPartition: len(key.Partition), CheckValues: key.CheckValues}
 }
 
 var writeKindsByVerb = map[expr.Verb]writeKind{
@@ -123,6 +119,7 @@ func (r *request) statementRead(ctx context.Context, s statement) (read itemRead
 	if key, read.filter, err = s.SingleItem(plannerSchema(read.table.Key)); err == nil {
 		read.key, err = read.table.ParseKey(key)
 	}
+	read.names = read.table.attributesToDecode(read.projection.Attributes(), read.filter.Attributes())
 	return read, asValidationError(err)
 }
 

@@ -10,7 +10,6 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/protocol/index"
-	"github.com/starling-db/starling/node/dynamodb/attr"
 	"github.com/starling-db/starling/node/kv"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -228,19 +227,19 @@ func (l *localQuery) readPartitionKey(ctx context.Context) error {
 
 // collect adds the matching items to l.matches, and drops the matches that no longer fit on the page.
 func (l *localQuery) collect(ctx context.Context, items []client.Item) error {
-	_, err := l.readItems(ctx, client.Page{Items: items}, func(stored client.Item, item attr.Item) bool {
+	_, err := l.readItems(ctx, client.Page{Items: items}, func(stored client.Item, item partialItem) bool {
 		l.maxItemBytes = max(l.maxItemBytes, len(stored.Versions[0].Value))
-		entry, ok := l.entryOf(stored.Key, stored.Versions[0].Value)
-		if !ok || !l.bounds.Contains(entry) || !l.index.Contains(item) {
+		entry, ok := l.entryOf(stored.Key, item.text)
+		if !ok || !l.bounds.Contains(entry) || !l.index.Contains(item.attributes) {
 			return true
 		}
 		// Keep only the projected attributes. The others do not count toward the page's size limit,
 		// so that limit would not bound their memory.
-		item = l.fetchedAttributes(item)
+		item = l.applyIndexProjection(item)
 		if !l.fetchesWholeItems {
-			stored.Versions[0].Value = item.Encode()
+			stored.Versions[0].Value = item.attributes.Encode()
 		}
-		l.matches = append(l.matches, localMatch{stored, entry, item.Size()})
+		l.matches = append(l.matches, localMatch{stored, entry, item.size})
 		return true
 	})
 	slices.SortFunc(l.matches, func(a, b localMatch) int { return l.bounds.Compare(a.entry, b.entry) })

@@ -17,14 +17,6 @@ func ParseItem(data []byte) (Item, error) {
 	return newDecoder(data, MaxItemBytes, ErrTooLarge).readTopLevelItem()
 }
 
-// ParseStoredItem is like [ParseItem], but also reports whether data is normalized: all numbers have
-// their canonical form, and no value lists an unused type.
-func ParseStoredItem(data []byte) (_ Item, isNormalized bool, _ error) {
-	d := newDecoder(data, MaxItemBytes, ErrTooLarge)
-	item, err := d.readTopLevelItem()
-	return item, !d.sawUnnormalized, err
-}
-
 // UnmarshalJSON replaces the item with the result of [ParseItem]. JSON null has no effect.
 func (item *Item) UnmarshalJSON(data []byte) (err error) {
 	if string(data) != "null" {
@@ -65,9 +57,8 @@ func (s *Substitutions) UnmarshalJSON(data []byte) error {
 // rules as Item.Size.
 type decoder struct {
 	scanner
-	remainingBytes  int   // the unused part of the size budget
-	errOverBudget   error // reported when the budget is exceeded
-	sawUnnormalized bool  // see ParseStoredItem
+	remainingBytes int   // the unused part of the size budget
+	errOverBudget  error // reported when the budget is exceeded
 }
 
 func newDecoder(data []byte, budget int, errExceeded error) *decoder {
@@ -148,7 +139,6 @@ func (d *decoder) readValue(level int) (v Value) {
 		t := d.readDataType()
 		d.expect(":")
 		if d.accept("null") {
-			d.sawUnnormalized = true
 			continue // Some serializers write unused types as null: {"S":"a","N":null}.
 		}
 		repeated := !v.IsMissing()
@@ -226,7 +216,6 @@ func (d *decoder) readText(t Type) (text string) {
 		number, err := ParseNumber(string(raw))
 		d.recordError(err)
 		text = number.Text
-		d.sawUnnormalized = d.sawUnnormalized || text != string(raw)
 	case Binary:
 		decoded, err := base64.StdEncoding.AppendDecode(nil, raw)
 		// The length check rejects line breaks, which the base64 package skips.

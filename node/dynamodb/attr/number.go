@@ -193,5 +193,5 @@ func compareNumbers(a, b string) int {
 	}
 	aWhole, _, _ := strings.Cut(a, ".")
 	bWhole, _, _ := strings.Cut(b, ".")
-	return cmp.Or(cmp.Compare(len(aWhole), len(bWhole)), strings.Compare(a, b))
+	return cmp.Or(cmp.Compare(len(aWhole), len(bWhole)), cmp.Compare(a, b))
 }

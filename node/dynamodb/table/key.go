@@ -49,6 +49,15 @@ type Key struct {
 // Attributes returns a new slice with the partition key attributes followed by the sort key attributes.
 func (k Key) Attributes() []Attribute { return slices.Concat(k.Partition, k.Sort) }
 
+// Names returns the names of [Key.Attributes].
+func (k Key) Names() []string {
+	names := make([]string, 0, len(k.Partition)+len(k.Sort))
+	for _, a := range k.Attributes() {
+		names = append(names, a.Name)
+	}
+	return names
+}
+
 // HasAttribute reports whether name is one of the key's attributes.
 func (k Key) HasAttribute(name string) bool {
 	hasName := func(a Attribute) bool { return a.Name == name }
