@@ -126,6 +126,9 @@ func testBatches(c apiCaller) {
 	c.do("Scan", "%s", t).wantOK("Count=0")
 	failB := func(err error) {
 		c.intercept(func(request any, send func() error) error {
+			if _, ok := request.(*pb.BatchGetRequest); ok {
+				return err
+			}
 			if r, ok := request.(interface{ GetKey() *pb.ItemKey }); ok && string(r.GetKey().GetPartitionKey()) == "b" {
 				return err
 			}

@@ -3,6 +3,8 @@ package dynamodb
 import (
 	"bytes"
 	"encoding/json"
+	"maps"
+	"slices"
 
 	"github.com/starling-db/starling/internal/encoding/stablejson"
 )
@@ -10,9 +12,9 @@ import (
 // otherMembersBytes estimates the size of a response without its items.
 const otherMembersBytes = 256
 
-// encodeResponse appends the JSON of output to body. It copies the items of GetItem and of pages
-// directly, because package attr has already parsed or produced them, and encoding/json would validate
-// every byte again.
+// encodeResponse appends the JSON of output to body. It copies the items of GetItem, BatchGetItem and
+// pages directly, because package attr has already parsed or produced them, and encoding/json would
+// validate every byte again.
 func encodeResponse(body *bytes.Buffer, output any) error {
 	switch out := output.(type) {
 	case getItemOutput:
@@ -35,18 +37,45 @@ func encodeResponse(body *bytes.Buffer, output any) error {
 		beginItems(body, out.Items)
 		out.Items = nil
 		return finishObject(body, out)
+	case batchGetItemOutput:
+		if err := beginResponses(body, out.Responses); err != nil {
+			return err
+		}
+		out.Responses = nil
+		return finishObject(body, out)
 	}
 	return stablejson.Encode(body, output)
 }
 
 // beginItems opens an object whose first member is Items.
 func beginItems(body *bytes.Buffer, items []json.RawMessage) {
+	body.WriteString(`{"Items":`)
+	writeItems(body, items)
+}
+
+// beginResponses opens an object whose first member is Responses.
+func beginResponses(body *bytes.Buffer, itemsByTable map[string][]json.RawMessage) error {
+	body.WriteString(`{"Responses":{`)
+	for i, name := range slices.Sorted(maps.Keys(itemsByTable)) {
+		if i > 0 {
+			body.WriteByte(',')
+		}
+		if err := stablejson.Encode(body, name); err != nil {
+			return err
+		}
+		body.Bytes()[body.Len()-1] = ':' // replaces the newline
+		writeItems(body, itemsByTable[name])
+	}
+	return body.WriteByte('}')
+}
+
+func writeItems(body *bytes.Buffer, items []json.RawMessage) {
 	size := otherMembersBytes
 	for _, item := range items {
 		size += len(item) + len(",")
 	}
 	body.Grow(size)
-	body.WriteString(`{"Items":[`)
+	body.WriteByte('[')
 	for i, item := range items {
 		if i > 0 {
 			body.WriteByte(',')

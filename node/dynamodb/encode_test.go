@@ -21,6 +21,11 @@ func TestEncodeResponseMatchesEncodingJSON(t *testing.T) {
 			pageOutput{Count: 3, ConsumedCapacity: capacity},
 			pageOutput{Items: []json.RawMessage{}, ConsumedCapacity: capacity},
 			pageOutput{[]json.RawMessage{text, text}, 2, 3, item, capacity},
+			batchGetItemOutput{
+				Responses:        map[string][]json.RawMessage{`b"`: {text, text}, "a": {}},
+				UnprocessedKeys:  map[string]keysAndAttributes{"a": {Keys: []attr.Item{item}}},
+				ConsumedCapacity: []*consumedCapacity{capacity},
+			},
 		} {
 			var got, want bytes.Buffer
 			if err := errors.Join(encodeResponse(&got, output), stablejson.Encode(&want, output)); err != nil {

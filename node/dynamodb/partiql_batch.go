@@ -96,9 +96,10 @@ func (r *request) readStatements(ctx context.Context, statements []*batchStateme
 	if err := checkDistinct(reads, attr.DuplicateKeys); err != nil {
 		return err
 	}
-	for i, err := range r.executeBatchReads(ctx, reads) {
-		if valid[i].item, valid[i].err = reads[i].item, err; err == nil {
-			meter.addRead(reads[i].table, nil, reads[i].itemSize, valid[i].consistentRead)
+	r.executeBatchReads(ctx, reads)
+	for i, read := range reads {
+		if valid[i].item, valid[i].err = read.item, read.err; read.err == nil {
+			meter.addRead(read.table, nil, read.itemSize, valid[i].consistentRead)
 		}
 	}
 	return nil

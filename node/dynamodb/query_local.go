@@ -144,32 +144,22 @@ func (l *localQuery) readCandidates(ctx context.Context) (complete bool, err err
 var errIncompleteBatch = errors.New("the batch must be read in smaller parts")
 
 // readBatch is like readRangeKeys, but bounds the memory of a large batch, whose items may be far larger
-// than the earlier ones. It bypasses the client, which would fetch the items that exceed the bound.
+// than the earlier ones.
 func (l *localQuery) readBatch(ctx context.Context, rangeKeys [][]byte) ([]client.Item, error) {
 	if len(rangeKeys) <= firstCandidateBatch {
 		return l.readRangeKeys(ctx, l.table, rangeKeys)
 	}
-	request := &pb.BatchGetRequest{Bucket: l.table.Name}
-	items := make([]client.Item, len(rangeKeys))
-	for i, rangeKey := range rangeKeys {
-		partitionKey, sortKey, err := kv.ParseRangeKey(l.table.bucket.ID, rangeKey)
-		if err != nil {
-			return nil, err
-		}
-		items[i].Key = client.Key{Partition: partitionKey, Sort: sortKey}
-		request.Keys = append(request.Keys, &pb.ItemKey{PartitionKey: partitionKey, SortKey: sortKey})
-	}
-	reply, err := pb.NewKVClient(l.node.Conn).BatchGet(kv.WithBatchReadLimit(ctx, maxCandidateBatchBytes), request)
+	keys, err := l.table.parseRangeKeys(rangeKeys)
 	if err != nil {
+		return nil, err
+	}
+	results, err := l.tryBatchGet(ctx, l.table, keys, maxCandidateBatchBytes)
+	if err != nil || slices.Contains(results, nil) {
 		return nil, errIncompleteBatch // a small batch reports an error that persists
 	}
-	for i, result := range reply.GetResults() {
-		if result.GetOk() == nil {
-			return nil, errIncompleteBatch
-		}
-		for _, v := range result.GetOk().GetVersions() {
-			items[i].Versions = append(items[i].Versions, client.Version{Value: v.GetValue()})
-		}
+	items := make([]client.Item, len(keys))
+	for i, stored := range results {
+		items[i] = client.Item{Key: keys[i], Versions: stored.Versions}
 	}
 	return items, nil
 }
@@ -255,8 +245,8 @@ func (l *localQuery) collect(ctx context.Context, items []client.Item) error {
 	return err
 }
 
-// readRangeKeys reads the items whose keys come from index entries. An absent item has no versions.
-func (a *api) readRangeKeys(ctx context.Context, t *tableInfo, rangeKeys [][]byte) ([]client.Item, error) {
+// parseRangeKeys converts the keys in index entries.
+func (t *tableInfo) parseRangeKeys(rangeKeys [][]byte) ([]client.Key, error) {
 	keys := make([]client.Key, len(rangeKeys))
 	for i, rangeKey := range rangeKeys {
 		partitionKey, sortKey, err := kv.ParseRangeKey(t.bucket.ID, rangeKey)
@@ -264,6 +254,15 @@ func (a *api) readRangeKeys(ctx context.Context, t *tableInfo, rangeKeys [][]byt
 			return nil, err
 		}
 		keys[i] = client.Key{Partition: partitionKey, Sort: sortKey}
+	}
+	return keys, nil
+}
+
+// readRangeKeys reads the items whose keys come from index entries. An absent item has no versions.
+func (a *api) readRangeKeys(ctx context.Context, t *tableInfo, rangeKeys [][]byte) ([]client.Item, error) {
+	keys, err := t.parseRangeKeys(rangeKeys)
+	if err != nil {
+		return nil, err
 	}
 	items := make([]client.Item, len(keys))
 	for i, outcome := range a.client.BatchGet(ctx, t.Name, keys) {

@@ -11,7 +11,6 @@ import (
 	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/node/dynamodb/stream"
 	"github.com/starling-db/starling/node/kv"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 // A publisher reads the entries of the stream index and then their items. An index query would omit an item
@@ -155,26 +154,20 @@ func (p *publisher) readCandidates(
 	}
 }
 
-// readPrefix reads at least the first candidate. It bypasses the client, which would fetch the items that
-// exceed the bound on the response.
+// readPrefix reads at least the first candidate.
 func (p *publisher) readPrefix(ctx context.Context, t *tableInfo, candidates []streamCandidate) (results [][]client.Version, _ error) {
-	request := &pb.BatchGetRequest{Bucket: t.Name}
-	for _, c := range candidates {
-		request.Keys = append(request.Keys, &pb.ItemKey{PartitionKey: c.key.Partition, SortKey: c.key.Sort})
+	keys := make([]client.Key, len(candidates))
+	for i, c := range candidates {
+		keys[i] = c.key
 	}
-	batchCtx, cancel := context.WithTimeout(kv.WithBatchReadLimit(ctx, maxCollectedBytes), p.node.Config.RequestTimeout)
+	batchCtx, cancel := context.WithTimeout(ctx, p.node.Config.RequestTimeout)
 	defer cancel()
-	reply, _ := pb.NewKVClient(adapterConn{p.node.Conn}).BatchGet(batchCtx, request) // Get reports an error that persists
-	for _, result := range reply.GetResults() {
-		if result.GetOk() == nil {
+	batch, _ := p.tryBatchGet(batchCtx, t, keys, maxCollectedBytes) // Get reports an error that persists
+	for _, stored := range batch {
+		if stored == nil {
 			break
 		}
-		var versions []client.Version
-		for _, v := range result.GetOk().GetVersions() {
-			dot := client.Dot{Actor: client.Actor(v.GetDot().GetActor()), HLC: client.HLC(v.GetDot().GetHlc())}
-			versions = append(versions, client.Version{Value: v.GetValue(), Dot: dot})
-		}
-		results = append(results, versions)
+		results = append(results, stored.Versions)
 	}
 	if len(results) > 0 {
 		return results, nil

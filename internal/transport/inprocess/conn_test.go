@@ -19,6 +19,11 @@ func TestItemsAreSharedOnlyOnRequest(t *testing.T) {
 		if out.Items[0].Key.SortKey[0] = 'b'; string(key) != want {
 			t.Errorf("with %T, the node's key is %q, want %q", opts[0], key, want)
 		}
+		result, batch := new(pb.BatchGetResult), new(pb.BatchGetResponse)
+		deliverReply(batch, &pb.BatchGetResponse{Results: []*pb.BatchGetResult{result}}, opts)
+		if isShared := batch.Results[0] == result; isShared != (want == "b") {
+			t.Errorf("with %T, the result of a batch is shared: %t", opts[0], isShared)
+		}
 	}
 }
 
