@@ -264,13 +264,16 @@ func TestRangeHedgingHasBudget(t *testing.T) {
 		}
 
 		// On a saturated cluster, every large page is slower than the hedge delay.
-		nodes[1].delay, nodes[2].delay = 2*hedgeDelay, 2*hedgeDelay
+		nodes[1].setFaults(2*hedgeDelay, false, false)
+		nodes[2].setFaults(2*hedgeDelay, false, false)
 		slowestOfReads()
 		if want := hedge.Burst + int(numReads*hedge.DefaultShare); hedges.n < want-1 || hedges.n > want {
 			t.Errorf("%d of %d slow reads were hedged, want %d", hedges.n, numReads, want)
 		}
 
-		nodes[1].unresponsive, nodes[2].delay, nodes[0].coord.hedgeBudget = true, 0, hedge.Budget{}
+		nodes[1].setFaults(0, false, true)
+		nodes[2].setFaults(0, false, false)
+		nodes[0].coord.hedgeBudget = hedge.Budget{}
 		if took, want := slowestOfReads(), hedgeDelay+maxBatchTimeout; took != want {
 			t.Errorf("without a budget, a read beside a silent owner took %v, want %v", took, want)
 		}
