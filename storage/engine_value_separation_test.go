@@ -136,19 +136,19 @@ func TestCompactionOfADamagedBlob(t *testing.T) {
 	s, err := tryOpenTestStore(mem, withoutBlobRewrites, func(o *Options) {
 		o.valueSeparation.MaxBlobReferenceDepth = 1
 	})
-	must(t, err)
-	s.put(t, testKey("0", ""), s.newWrite("small"))
-	must(t, dbOf(s.engine).Flush())
-	ctx, cancel := context.WithCancel(t.Context())
-	go func() {
-		<-s.Failed()
-		cancel() // Compact would wait for a retry, which a failed store never schedules
-	}()
-	if err := dbOf(s.engine).Compact(ctx, []byte{0}, []byte{255}, false); err == nil {
-		t.Error("the corruption was not detected")
+	if err == nil { // the records of the last shutdown can start such a compaction at any time, even during Open
+		ctx, cancel := context.WithCancel(t.Context())
+		go func() {
+			<-s.Failed()
+			cancel() // Compact would wait for a retry, which a failed store never schedules
+		}()
+		if err := dbOf(s.engine).Compact(ctx, []byte{0}, []byte{255}, false); err == nil {
+			t.Error("the corruption was not detected")
+		}
+		err = s.Close()
 	}
-	if _, ok := errors.AsType[*CorruptFileError](s.Close()); !ok {
-		t.Errorf("got %v", s.Err())
+	if _, ok := errors.AsType[*CorruptFileError](err); !ok {
+		t.Errorf("got %v", err)
 	}
 }
 
