@@ -136,6 +136,34 @@ func TestSiblingsCheck(t *testing.T) {
 	})
 }
 
+// An optimistic delete through a stale coordinator stands beside the old value until its completion. TestOptimisticSets in
+// test/sim produces that state on a cluster.
+func TestSiblingsCheckOfOptimisticDeletes(t *testing.T) {
+	beside := func(edit func(del, read *history.Op), final ...string) func(*historytest.Builder) {
+		return func(s *historytest.Builder) {
+			s.Put("a")
+			del := s.Delete("d")
+			del.MayBeOptimistic = true
+			edit(del, s.Read("a", "d"))
+			s.SetFinalState(final...)
+		}
+	}
+	overlaps := func(del, read *history.Op) { del.End = read.End }
+	fails := func(del, _ *history.Op) { del.Outcome = history.Unknown }
+	const together = "together with a version that covers it"
+	historytest.RunCases(t, siblings.Check, []historytest.Case{
+		{Name: "a read during the call", Build: beside(overlaps, "d")},
+		{Name: "a read of one owner", Build: beside(func(_, read *history.Op) { read.Quorum = 1 }, "d")},
+		{Name: "the call fails", Build: beside(fails, "a", "d")},
+
+		{Name: "a quorum read after the call", Build: beside(func(_, _ *history.Op) {}, "d"), Want: "already covered at its start"},
+		{Name: "no completion", Build: beside(overlaps, "a", "d"), Want: "still has put a"},
+		{Name: "it names no expiry", Build: beside(func(del, read *history.Op) { del.End, del.MayBeOptimistic = read.End, false }, "d"), Want: together},
+		{Name: "it has a session token", Build: beside(func(del, read *history.Op) { del.End, del.HasToken = read.End, true }, "d"), Want: together},
+		{Name: "W is below a majority", Build: beside(func(del, read *history.Op) { del.End, del.Quorum = read.End, 1 }, "d"), Want: together},
+	})
+}
+
 // TestSiblingsCheckOfLocalDeletes uses three replicas in each of three datacenters.
 func TestSiblingsCheckOfLocalDeletes(t *testing.T) {
 	type level func(*history.Op)

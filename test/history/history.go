@@ -101,9 +101,11 @@ type Op struct {
 	// no context.
 	ContextWrites []WriteID `json:"saw,omitempty"`
 	Blind         bool      `json:"blind,omitempty"`
-	// ReplacesAll marks a set, or a delete without a context. The server reads the item first, and the
-	// write supersedes the versions that it found.
+	// ReplacesAll marks a set, or a delete without a context, which supersedes the versions that the server finds.
 	ReplacesAll bool `json:"coversAll,omitempty"`
+	// MayBeOptimistic reports that the attempts of such a write named their expiry, so the server may have stored it
+	// before it read the item.
+	MayBeOptimistic bool `json:"mayBeOptimistic,omitempty"`
 	// If is the condition of a write in a linearizable bucket, and Amount is the increment of an
 	// Add. The resulting sum is in Value.
 	If     Condition `json:"if,omitzero"`

@@ -120,6 +120,13 @@ var setScenarios = map[string]func(setRun){
 		}
 		r.want(set.Value)
 	},
+	"failed set": func(r setRun) { // the checkers must accept this state
+		old := r.latest
+		set := r.strandUnconfirmed()
+		if got := r.mergedValues(r.a, r.b); len(got) != 2 || string(got[0]) != old || !slices.Equal(got[1], set.Value) {
+			r.Errorf("the owners hold %q, want %q and %q", got, old, set.Value)
+		}
+	},
 	"stale coordinator deletes": func(r setRun) {
 		r.must(r.deleteAll(r.stale, nil, firstAttempt))
 		r.want()

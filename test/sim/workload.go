@@ -344,6 +344,7 @@ func (s *session) prepareWrite(op *history.Op, from causalContext) causal.Reques
 	id := s.requestID()
 	op.DeclaresRetries = !s.OmitsAttempt
 	op.ReplacesAll = op.Kind == history.Delete && len(from.token) == 0 || slices.Equal(from.token, wildcardContext.token)
+	op.MayBeOptimistic = op.ReplacesAll && op.DeclaresRetries && (s.PromisesSets || s.promises || s.libraryClient != nil)
 	op.Write, op.ContextWrites, op.Blind =
 		history.IDOf(id), from.coveredWrites, len(from.token) == 0 && !op.ReplacesAll
 	if s.bucket.Policy == history.Linear && len(from.coveredWrites) > 0 {

@@ -262,6 +262,7 @@ func (s *session) send(
 		case op.Kind == history.Delete:
 			w, err = s.client.Delete(ctx, op.Key.Bucket, keyOf(op.Key), options...)
 		case op.ReplacesAll: // without the first option, R, so that it can be optimistic
+			op.MayBeOptimistic = op.DeclaresRetries
 			w, err = s.client.Set(ctx, op.Key.Bucket, keyOf(op.Key), []byte(op.Value), options[1:]...)
 		default:
 			w, err = s.client.Put(ctx, op.Key.Bucket, keyOf(op.Key), []byte(op.Value), options...)

@@ -65,7 +65,7 @@ func (it *Item) mayCover(from []int, target int) bool {
 	for len(stack) > 0 {
 		p := stack[len(stack)-1]
 		stack = stack[:len(stack)-1]
-		at := coverKey{p, target}
+		at := coverKey{write: p, target: target}
 		switch {
 		case p == target || it.isWithin(target, it.coverLimit(p)):
 			return true
@@ -99,12 +99,20 @@ func (it *Item) missingByFullTraversal(from, wanted []int) []int {
 
 // FindCovered returns a write in given that is certainly superseded by another write in given. It
 // caches negative results, because the same siblings appear in many reads.
-func (it *Item) FindCovered(given []int) (p int, found bool) {
+func (it *Item) FindCovered(given []int) (p int, found bool) { return it.findCovered(given, false) }
+
+// FindCoveredAtOnce is like FindCovered, but only for versions that no replica can ever hold together. An optimistic set
+// can stand beside an earlier write until its completion arrives.
+func (it *Item) FindCoveredAtOnce(given []int) (p int, found bool) {
+	return it.findCovered(given, true)
+}
+
+func (it *Item) findCovered(given []int, atOnce bool) (p int, found bool) {
 	for _, target := range given {
 		var visited []coverKey
 		for _, p := range given {
 			if p != target {
-				visited, found = it.certainlyCovers(p, target, visited)
+				visited, found = it.certainlyCovers(p, target, atOnce, visited)
 			}
 			if found {
 				return target, true
@@ -119,19 +127,22 @@ func (it *Item) FindCovered(given []int) (p int, found bool) {
 
 // coverKey is a pair of indexes into Item.Writes. It is the key of the notCertainlyCovered cache,
 // which holds the pairs whose first write is not known to supersede the second.
-type coverKey struct{ write, target int }
+type coverKey struct {
+	write, target int
+	atOnce        bool
+}
 
 // certainlyCovers reports whether from certainly covers target. It appends the writes that it
 // traversed to visited.
-func (it *Item) certainlyCovers(from, target int, visited []coverKey) ([]coverKey, bool) {
+func (it *Item) certainlyCovers(from, target int, atOnce bool, visited []coverKey) ([]coverKey, bool) {
 	it.walkID++
 	stack := []int{from}
 	for len(stack) > 0 {
 		p := stack[len(stack)-1]
 		stack = stack[:len(stack)-1]
-		at := coverKey{p, target}
+		at := coverKey{p, target, atOnce}
 		switch {
-		case p == target || it.deleteCertainlyRead(p, target):
+		case p == target || it.deleteCertainlyRead(p, target) && !(atOnce && it.mayBeOptimistic(p)):
 			return visited, true
 		case p < target || it.visited[p] == it.walkID || it.notCertainlyCovered[at]:
 			continue
@@ -147,8 +158,19 @@ func (it *Item) certainlyCovers(from, target int, visited []coverKey) ([]coverKe
 // that the server performed for it certainly returned write q or a successor.
 func (it *Item) deleteCertainlyRead(p, q int) bool {
 	del, earlier := it.Writes[p].Op, it.Writes[q].Op
-	return it.readsBeforeWrite(p) && it.seenByQuorum(q) && HappensBefore(earlier, del) &&
+	return it.replacesEarlierWrites(p) && it.seenByQuorum(q) && HappensBefore(earlier, del) &&
 		!it.localPreReadMayMiss(del, earlier)
+}
+
+// replacesEarlierWrites reports whether write p, if it has taken effect, covers what a majority had acknowledged before it.
+func (it *Item) replacesEarlierWrites(p int) bool {
+	return it.readsBeforeWrite(p) && (it.Writes[p].Op.Outcome == history.Done || !it.mayBeOptimistic(p))
+}
+
+// mayBeOptimistic reports whether write p may have been stored before any read.
+func (it *Item) mayBeOptimistic(p int) bool {
+	op := it.Writes[p].Op
+	return op.MayBeOptimistic && it.Bucket.Policy == history.Siblings && op.Quorum > it.Bucket.N/2 && op.Level == "" && !op.HasToken
 }
 
 // readsBeforeWrite reports whether the server read enough owners before write p to meet every majority. A sloppy set
@@ -206,7 +228,7 @@ func (m *CertainCoverage) markDirectlyCovered(stack []int, p, e int) []int {
 	for _, q := range m.it.Writes[p].Saw {
 		mark(q)
 	}
-	if !m.it.readsBeforeWrite(p) {
+	if !m.it.replacesEarlierWrites(p) {
 		return stack
 	}
 	del, next := m.it.Writes[p].Op, &m.numRead

@@ -2,7 +2,7 @@
 // requires. A write is effective if it was acknowledged or observed. For effective writes:
 //
 //   - The final state holds each write that no other covers exactly once, including tombstones.
-//   - No read returns two versions of which one covers the other.
+//   - No read returns two versions of which one covers the other, unless that is an optimistic set's completion.
 //   - If R+W>N, a read that is strict or not marked as stale does not return a version that was covered
 //     by a write that the owners acknowledged before the read began.
 package siblings
@@ -72,7 +72,7 @@ func (c *checker) checkReads() {
 		if i := slices.IndexFunc(excuses, func(e history.Excuse) bool { return firstStart[e] <= r.End }); i >= 0 {
 			c.tally.Count(excuses[i], 1)
 		}
-		if p, found := c.it.FindCovered(c.it.WriteIndexes(r.Versions)); found {
+		if p, found := c.it.FindCoveredAtOnce(c.it.WriteIndexes(r.Versions)); found {
 			c.report(r.Index, "a read returns %s together with a version that covers it", c.describe(p))
 		}
 		if len(c.violations) == item.MaxViolations {
