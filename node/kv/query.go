@@ -335,6 +335,7 @@ func (s *scan) sendPartition(ctx context.Context) (more bool, err error) {
 		if err != nil {
 			return false, err
 		}
+		s.reader.recordReturned(sent)
 		if s.remainingItems > 0 {
 			if s.remainingItems -= uint64(sent); s.remainingItems == 0 {
 				return false, nil
@@ -399,7 +400,7 @@ func (s *scan) readPage(call *admission.Call, read coordinator.PageRequest) (coo
 	ctx, cancel := context.WithTimeout(call, s.kv.cfg.RequestTimeout)
 	defer cancel()
 	start := time.Now()
-	page, err := s.reader.read(ctx, read)
+	page, err := s.reader.read(ctx, read, s.remainingItems)
 	if s.kv.clusterMetadata.Snapshot().IsBucketDropped(s.bucket.ID) { // its remaining pages would be empty
 		err = &rpcerr.Fault{Code: codes.NotFound, Reason: pb.Reason_REASON_UNKNOWN_BUCKET,
 			Message: "bucket " + rpcerr.QuoteTruncated(s.bucket.Name) + " was dropped during the scan"}

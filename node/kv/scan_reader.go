@@ -26,8 +26,9 @@ const (
 )
 
 // scanReader reads the pages of one Scan call. After a partition with few items, it surveys the ring. It
-// then skips the empty partitions and reads the small ones concurrently. If either shortcut fails, the
-// scan reads some partitions one by one before it tries again.
+// then skips the empty partitions and reads the small ones concurrently. Both shortcuts look only about as
+// far ahead as the call's limit requires. If either fails, the scan reads some partitions one by one
+// before it tries again.
 type scanReader struct {
 	kv *Service
 	// hideGaps requests a page for each empty partition. The responses of a prefix scan must not reveal
@@ -37,8 +38,33 @@ type scanReader struct {
 	survey    *coordinator.Survey             // Occupied omits the partitions that the scan has passed
 	readAhead map[ring.Token]coordinator.Page // first pages of partitions, by their first token
 	isSparse  bool                            // the previous page was a whole partition with few items
+	density   scanDensity
 	// penalty is the number of partitions to read without shortcuts, and lastPenalty its previous start.
 	penalty, lastPenalty int
+}
+
+// scanDensity counts the small partitions that a scan has read in full, and the items that it has returned
+// from them. It omits large partitions, because one of them would make the rest of the ring seem full. It
+// also omits the partitions that a survey has skipped, because the shortcuts count only occupied ones.
+type scanDensity struct{ numPartitions, numItems uint64 }
+
+// partitionsFor estimates how many more occupied partitions the scan must read to return wantedItems. The
+// result is between 1 and maxSurveyPartitions, and is the latter if wantedItems is 0, which means no limit.
+func (d scanDensity) partitionsFor(wantedItems uint64) int {
+	if wantedItems == 0 || wantedItems > maxSurveyPartitions*storage.SmallPartitionItems {
+		return maxSurveyPartitions
+	}
+	// While the scan finds nothing, as among tombstones, the estimate at least doubles with each read-ahead.
+	numItems := max(d.numItems, 1)
+	estimate := (wantedItems*d.numPartitions + numItems - 1) / numItems
+	return int(min(max(estimate, 1), maxSurveyPartitions))
+}
+
+// recordReturned records how many items of the last page the scan has returned.
+func (r *scanReader) recordReturned(numItems int) {
+	if r.isSparse {
+		r.density.numItems += uint64(numItems)
+	}
 }
 
 // recordFailure suspends the shortcuts, for four times as long after each failure.
@@ -48,37 +74,51 @@ func (r *scanReader) recordFailure() {
 	r.survey = nil
 }
 
-// read returns the next page. An empty page may cover several partitions.
-func (r *scanReader) read(ctx context.Context, req coordinator.PageRequest) (page coordinator.Page, err error) {
+// read returns the next page. An empty page may cover several partitions. wantedItems is the number of
+// items that the call may still return, or 0 if it has no limit.
+func (r *scanReader) read(
+	ctx context.Context, req coordinator.PageRequest, wantedItems uint64,
+) (page coordinator.Page, err error) {
 	start, _ := storage.TokenRangeBounds(uint64(req.Token), math.MaxUint64)
 	atBoundary := bytes.Equal(req.Start, start)
+	numPartitions := r.density.partitionsFor(wantedItems)
 	found := false
 	if atBoundary && r.penalty > 0 {
 		r.penalty--
-	} else if atBoundary {
-		page, found = r.shortcut(ctx, req)
+	} else if atBoundary && r.advanceSurvey(ctx, req, numPartitions) {
+		if last, isEmpty := r.emptyThrough(req.Token); isEmpty {
+			r.isSparse = true
+			return r.emptyPage(req.Token, last), nil
+		}
+		page, found = r.takeReadAhead(ctx, req, numPartitions)
 	}
 	if !found {
 		page, err = r.kv.readRange(ctx, req)
 	}
 	r.isSparse = atBoundary && page.Done && len(page.Items) <= storage.SmallPartitionItems
+	if r.isSparse {
+		r.density.numPartitions++
+	}
 	return page, err
 }
 
-// shortcut returns the page that starts at req.Token, unless it needs a read of its own.
-func (r *scanReader) shortcut(ctx context.Context, req coordinator.PageRequest) (_ coordinator.Page, ok bool) {
-	if !r.advanceSurvey(ctx, req) {
-		return coordinator.Page{}, false
-	}
+// emptyThrough reports whether the survey found no records at the token first, and where that gap ends.
+func (r *scanReader) emptyThrough(first ring.Token) (last ring.Token, isEmpty bool) {
 	if len(r.survey.Occupied) == 0 {
-		return r.emptyPage(req.Token, r.survey.Through), true
+		return r.survey.Through, true
 	}
 	next := r.survey.Occupied[0]
-	if req.Token < next.First {
-		return r.emptyPage(req.Token, next.First-1), true
-	}
+	return next.First - 1, first < next.First
+}
+
+// takeReadAhead returns the first page of the survey's next occupied partition, unless it needs a read of
+// its own. If necessary, it reads up to numPartitions ahead.
+func (r *scanReader) takeReadAhead(
+	ctx context.Context, req coordinator.PageRequest, numPartitions int,
+) (_ coordinator.Page, ok bool) {
+	next := r.survey.Occupied[0]
 	if _, ok := r.readAhead[req.Token]; !ok && next.Small && next.First == req.Token {
-		r.readSmallPartitions(ctx, req)
+		r.readSmallPartitions(ctx, req, numPartitions)
 	}
 	page, ok := r.readAhead[req.Token]
 	delete(r.readAhead, req.Token)
@@ -90,15 +130,17 @@ func (r *scanReader) shortcut(ctx context.Context, req coordinator.PageRequest) 
 	return page, ok
 }
 
-// advanceSurvey moves r.survey to req.Token, and reports whether it covers that token.
-func (r *scanReader) advanceSurvey(ctx context.Context, req coordinator.PageRequest) bool {
+// advanceSurvey moves r.survey to req.Token, and reports whether it covers that token. The scan expects
+// to read numPartitions more occupied partitions.
+func (r *scanReader) advanceSurvey(ctx context.Context, req coordinator.PageRequest, numPartitions int) bool {
 	if r.survey == nil || r.survey.Through < req.Token {
 		if !r.isSparse {
 			return false
 		}
 		ctx, cancel := r.withShortcutTimeout(ctx)
 		defer cancel()
-		survey, err := r.kv.coordinator.Survey(ctx, req, maxSurveyPartitions)
+		// The estimate is rough, and listing a few more partitions costs less than a second survey.
+		survey, err := r.kv.coordinator.Survey(ctx, req, min(2*numPartitions, maxSurveyPartitions))
 		if err != nil {
 			r.recordFailure()
 			return false
@@ -125,12 +167,12 @@ func (r *scanReader) emptyPage(first, last ring.Token) coordinator.Page {
 	return coordinator.Page{Done: true, PartitionEndToken: last}
 }
 
-// readSmallPartitions replaces r.readAhead with the first pages of the next small partitions. It stops
-// at a large partition, behind which a page could wait for long.
-func (r *scanReader) readSmallPartitions(ctx context.Context, req coordinator.PageRequest) {
+// readSmallPartitions replaces r.readAhead with the first pages of up to numPartitions small partitions.
+// It stops at a large partition, behind which a page could wait for long.
+func (r *scanReader) readSmallPartitions(ctx context.Context, req coordinator.PageRequest, numPartitions int) {
 	ctx, cancel := r.withShortcutTimeout(ctx)
 	defer cancel()
-	next := r.survey.Occupied[:min(len(r.survey.Occupied), maxReadAhead, req.LimitItems)]
+	next := r.survey.Occupied[:min(len(r.survey.Occupied), maxReadAhead, numPartitions)]
 	if i := slices.IndexFunc(next, func(p coordinator.OccupiedPartition) bool { return !p.Small }); i >= 0 {
 		next = next[:i]
 	}
