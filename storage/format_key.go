@@ -102,6 +102,25 @@ func DecodeRangeKey(bucket uint64, b []byte) (Key, error) {
 	return k, k.Validate()
 }
 
+// HasPartitionPrefix reports whether the partition key in a key from AppendRangeKey begins with prefix. It
+// does not decode or validate the key. Every key has the empty prefix.
+func HasPartitionPrefix(rangeKey, prefix []byte) bool {
+	at := 8 // after the token
+	for _, b := range prefix {
+		if at >= len(rangeKey) || rangeKey[at] != b {
+			return false
+		}
+		at++
+		if b == escapeByte {
+			if at == len(rangeKey) || rangeKey[at] != escapedNul { // the partition key has ended
+				return false
+			}
+			at++
+		}
+	}
+	return true
+}
+
 // TokenRangeBounds returns the Store.Range bounds that select the tokens first through last,
 // inclusive. A nil end is the end of the bucket.
 func TokenRangeBounds(first, last uint64) (start, end []byte) {

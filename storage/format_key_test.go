@@ -152,3 +152,27 @@ func BenchmarkAppendKey(b *testing.B) {
 		buf = AppendKey(buf[:0], k)
 	}
 }
+
+// The test tries all short keys and prefixes over the bytes that escaping treats specially.
+func TestHasPartitionPrefix(t *testing.T) {
+	all := [][]byte{nil}
+	for i := 0; len(all[i]) < 3; i++ {
+		for _, b := range []byte{escapeByte, terminatorByte, escapedNul, 'a'} {
+			all = append(all, append(bytes.Clone(all[i]), b))
+		}
+	}
+	for _, partition := range all {
+		key := AppendRangeKey(nil, Key{Token: 1, Partition: partition, Sort: []byte("a")})
+		for _, prefix := range all {
+			want := bytes.HasPrefix(partition, prefix)
+			if got := HasPartitionPrefix(key, prefix); got != want {
+				t.Errorf("key %q, prefix %q: got %v, want %v", partition, prefix, got, want)
+			}
+			for n := range key {
+				if HasPartitionPrefix(key[:n], prefix) && !want {
+					t.Errorf("the first %d bytes of key %q have the prefix %q", n, key, prefix)
+				}
+			}
+		}
+	}
+}

@@ -54,6 +54,7 @@ func New(options Options) *Service {
 		Restorer: restore.NewRestorer(restoreOptions, restores),
 		Feed: &ChangeFeed{
 			opts: o, conn: conn, archiver: archiver, spoolReadSem: make(chan struct{}, maxSpoolReaders),
+			blocks: newBlockCache(),
 		},
 		Monitor: &Monitor{
 			opts: o, conn: conn, peers: peers, restores: restores,
@@ -76,7 +77,7 @@ func (s *Service) Run(ctx context.Context) {
 	for _, loop := range []func(context.Context){
 		a.uploadLoop, a.packLoop, a.reportLoop, a.uploadOnMetadataChangeLoop,
 		s.fullBackups.run, s.switcher.run, s.Restorer.Run, s.Restorer.RunCatchUp,
-		s.Drills.run, s.Monitor.checkLoop, s.authArchiver.run,
+		s.Drills.run, s.Monitor.checkLoop, s.authArchiver.run, s.Feed.blocks.run,
 	} {
 		running.Go(func() { loop(ctx) })
 	}

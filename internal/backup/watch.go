@@ -27,6 +27,7 @@ type ChangeFeed struct {
 	archiver *Archiver
 
 	spoolReadSem chan struct{} // semaphore for reads of the spool
+	blocks       *blockCache
 }
 
 // Watch is the change feed of one bucket for one client. It is not safe for concurrent use.

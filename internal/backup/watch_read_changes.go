@@ -25,6 +25,9 @@ const (
 	// maxReplyBlocks limits the blocks scanned for one reply. Without it, a feed that matches few
 	// items could scan the whole spool before its reply is full.
 	maxReplyBlocks = 16
+	// maxReplyScanBytes limits the decompressed size of those blocks, except for the last one. The blocks of
+	// one reply must fit in the cache together, or each feed would evict the blocks that the next one needs.
+	maxReplyScanBytes = maxCachedBlockBytes / 2
 )
 
 // ReadChanges serves a change feed. It returns a page of a bucket's items from this node's spool
@@ -39,7 +42,7 @@ func (f *ChangeFeed) ReadChanges(ctx context.Context, req *peerpb.ReadChanges) (
 	next := req.GetNext()
 	r := &spoolReader{
 		spool: s, itemFilter: itemFilter{req.GetBucketId(), req.GetPrefix()}, reply: &peerpb.ReadChangesReply{},
-		maxItemBytes: req.GetMaxItemBytes(),
+		cache: f.blocks, maxItemBytes: req.GetMaxItemBytes(),
 	}
 	r.reply.End = s.NextFileNumber()
 	r.reply.Next = &peerpb.SpoolPosition{Process: f.opts.Store.ProcessID(), File: r.reply.End}
@@ -74,10 +77,12 @@ func (f *ChangeFeed) ReadChanges(ctx context.Context, req *peerpb.ReadChanges) (
 type spoolReader struct {
 	itemFilter
 	spool        *spool.Spool
+	cache        *blockCache
 	blockDecoder archive.BlockDecoder
 	reply        *peerpb.ReadChangesReply
 	maxItemBytes uint64 // 0 means no limit
 	numBlocks    int    // blocks read so far
+	scannedBytes int    // decompressed size of those blocks
 	numBytes     int    // size of the items in the reply
 }
 
@@ -95,7 +100,7 @@ func (r *spoolReader) read(ctx context.Context, files []spool.File, from *peerpb
 			return fmt.Errorf("spool file %d: %w", pos.File, spool.ErrDamaged)
 		}
 		for ; int64(pos.Block) < int64(len(f.BlockSizes)); pos.Block, pos.Item = pos.Block+1, 0 {
-			if r.numBlocks == maxReplyBlocks {
+			if r.numBlocks == maxReplyBlocks || r.scannedBytes >= maxReplyScanBytes {
 				r.reply.More = true
 				return nil
 			}
@@ -124,12 +129,13 @@ func (r *spoolReader) read(ctx context.Context, files []spool.File, from *peerpb
 func (r *spoolReader) readBlock(f spool.File) (full bool, err error) {
 	r.numBlocks++
 	pos := r.reply.Next
-	compressed, err := r.spool.ReadBlock(f, int(pos.Block))
+	block, err := r.loadBlock(f, int(pos.Block))
 	if err != nil {
 		return false, err
 	}
+	r.scannedBytes += len(block)
 	number := uint32(0)
-	for item, err := range r.blockDecoder.Items(compressed) {
+	for item, err := range block.Items() {
 		if err != nil {
 			return false, r.spool.MarkDamaged(f, err)
 		}
@@ -151,10 +157,30 @@ func (r *spoolReader) readBlock(f spool.File) (full bool, err error) {
 			return true, nil
 		}
 		r.numBytes += size
+		// Other feeds share the block, and the receiver of the reply may modify its items.
 		r.reply.Items = append(r.reply.Items,
 			&peerpb.RangeItem{Key: bytes.Clone(item.Key), State: bytes.Clone(item.State)})
 	}
 	return false, nil
+}
+
+// loadBlock returns a block from the cache or from the disk. The caller must not modify it.
+func (r *spoolReader) loadBlock(f spool.File, index int) (archive.DecompressedBlock, error) {
+	id := blockID{spool: r.spool, file: f.Number(), index: index}
+	if block, ok := r.cache.get(id); ok {
+		return block, nil
+	}
+	// Up to maxSpoolReaders feeds may load the same block at once. In exchange, none waits for another's read.
+	compressed, err := r.spool.ReadBlock(f, index)
+	if err != nil {
+		return nil, err
+	}
+	block, err := r.blockDecoder.Decompress(nil, compressed)
+	if err != nil {
+		return nil, r.spool.MarkDamaged(f, err)
+	}
+	r.cache.add(id, block)
+	return block, nil
 }
 
 // itemFilter selects the items of a change feed.
@@ -164,15 +190,7 @@ type itemFilter struct {
 }
 
 func (w itemFilter) matches(i archive.Item) bool {
-	if i.Bucket != w.bucket {
-		return false
-	}
-	if len(w.prefix) == 0 {
-		return true
-	}
-	k, err := storage.DecodeRangeKey(i.Bucket, i.Key)
-	// An undecodable key matches, so that the consumer of the items reports the corruption.
-	return err != nil || bytes.HasPrefix(k.Partition, w.prefix)
+	return i.Bucket == w.bucket && storage.HasPartitionPrefix(i.Key, w.prefix)
 }
 
 // skippedBytes returns the cost of an item that does not match. A feed's user does not pay for the writes

@@ -30,8 +30,8 @@ func appendItem(dst []byte, i Item) []byte {
 // BlockDecoder decompresses and decodes the unencrypted blocks that a BlockWriter wrote, one at a
 // time. It is not safe for concurrent use, and must be closed.
 type BlockDecoder struct {
-	zstd         *zstd.Decoder
-	decompressed []byte
+	zstd   *zstd.Decoder
+	buffer DecompressedBlock // reused by Items
 }
 
 // Close releases the decompressor.
@@ -45,11 +45,22 @@ func (u *BlockDecoder) Close() {
 // that the next call reuses.
 func (u *BlockDecoder) Items(compressed []byte) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
-		if err := u.decompress(compressed); err != nil {
+		var err error
+		if u.buffer, err = u.Decompress(u.buffer, compressed); err != nil {
 			yield(Item{}, err)
 			return
 		}
-		for d := (decoder{b: u.decompressed}); len(d.b) > 0; {
+		u.buffer.Items()(yield)
+	}
+}
+
+// DecompressedBlock is a sequence of encoded items.
+type DecompressedBlock []byte
+
+// Items yields the items of the block, and stops after an error. The items alias b.
+func (b DecompressedBlock) Items() iter.Seq2[Item, error] {
+	return func(yield func(Item, error) bool) {
+		for d := (decoder{b: b}); len(d.b) > 0; {
 			item := Item{Bucket: d.uint64(), Key: d.bytes(), State: d.bytes()}
 			if !yield(item, d.err) || d.err != nil {
 				return
@@ -58,16 +69,16 @@ func (u *BlockDecoder) Items(compressed []byte) iter.Seq2[Item, error] {
 	}
 }
 
-// decompress decompresses a block into u.decompressed.
-func (u *BlockDecoder) decompress(compressed []byte) (err error) {
+// Decompress decompresses a block. It reuses the memory of buffer, which may be nil. The caller owns the result.
+func (u *BlockDecoder) Decompress(buffer DecompressedBlock, compressed []byte) (_ DecompressedBlock, err error) {
 	if u.zstd == nil {
 		u.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxBlockSize))
 		if err != nil {
-			return err
+			return nil, err
 		}
 	}
-	if u.decompressed, err = u.zstd.DecodeAll(compressed, u.decompressed[:0]); err != nil {
-		return fmt.Errorf("failed to decompress: %w", err)
+	if buffer, err = u.zstd.DecodeAll(compressed, buffer[:0]); err != nil {
+		return nil, fmt.Errorf("failed to decompress: %w", err)
 	}
-	return nil
+	return buffer, nil
 }
