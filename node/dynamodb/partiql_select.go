@@ -24,6 +24,7 @@ type selection struct {
 func (s *selection) extend(p *page) {
 	p.where, p.projection = s.statement.Where, s.statement.Columns
 	p.out, p.evaluatedBytes, p.responseBytes = s.page.out, s.page.evaluatedBytes, s.page.responseBytes
+	p.receivedBytes = s.page.receivedBytes
 	s.page = p
 }
 

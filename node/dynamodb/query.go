@@ -83,6 +83,7 @@ var errStartKeyOutOfRange = invalidf(
 
 // queryTable reads the items of one partition key that follow ExclusiveStartKey.
 func (q *queryPage) queryTable(ctx context.Context) clientPageSeq {
+	ctx = q.withWantedBytes(ctx)
 	bounds, resumes := q.keys.sortKeyRange(), q.in.ExclusiveStartKey != nil
 	if bounds.Reverse = q.reverse; resumes && q.reverse {
 		bounds.To = q.startKey.Sort
@@ -132,6 +133,7 @@ func (p *page) fillFromIndex(ctx context.Context, bounds client.IndexRange) (any
 // fill the page, because the caller skips items whose index key Starling accepts but DynamoDB does
 // not, such as an empty string.
 func (p *page) readIndex(ctx context.Context, bounds client.IndexRange) clientPageSeq {
+	ctx = p.withWantedBytes(ctx)
 	if !p.index.Local { // DynamoDB's global indexes are only eventually consistent
 		ctx = kv.WithDegradedIndexReads(ctx)
 	}

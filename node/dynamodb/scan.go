@@ -74,6 +74,7 @@ func (r *request) scan(ctx context.Context, in *scanInput) (any, error) {
 
 // scanSegment reads the table's items in seg that follow ExclusiveStartKey.
 func (p *page) scanSegment(ctx context.Context, seg segment) clientPageSeq {
+	ctx = p.withWantedBytes(ctx)
 	bucketID := p.table.bucket.ID
 	options := client.ScanOptions{Resume: kv.ScanTokenAt(bucketID, seg.firstToken())}
 	if p.in.ExclusiveStartKey != nil {

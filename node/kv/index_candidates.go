@@ -44,6 +44,7 @@ func (q *indexQuery) fillPage(ctx context.Context) (token []byte, err error) {
 	recentItemBytes := &q.recentItemBytes[(q.bucket.ID^q.index.ID)%uint64(len(q.recentItemBytes))]
 	defer func() { recentItemBytes.Store(int64(q.maxItemBytes)) }()
 	q.batchSize = min(firstCandidateBatchSize, batchSizeFor(int(recentItemBytes.Load())))
+	q.targetBytes = responseTarget(ctx)
 	q.returned = map[[sha256.Size]byte]bool{}
 	req := q.entryRequest(callopts.From(ctx))
 	var last []byte // the last entry examined
@@ -100,7 +101,7 @@ func (q *indexQuery) roomForItems() int {
 	if len(q.items) == 0 {
 		return q.limit
 	}
-	return max(0, targetResponseBytes-q.responseBytes) * len(q.items) / q.responseBytes
+	return max(0, q.targetBytes-q.responseBytes) * len(q.items) / q.responseBytes
 }
 
 // numSkipped returns the number of examined entries that added no item to the page.

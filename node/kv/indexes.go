@@ -87,6 +87,7 @@ type indexQuery struct {
 
 	items           []*pb.Item // matching items for the response
 	responseBytes   int        // encoded size of items
+	targetBytes     int        // the responseBytes at which the query stops reading
 	maxItemBytes    int        // size of the largest item read so far, matching or not
 	batchSize       int        // maximum number of items to read in the next batch
 	numStaleEntries int        // number of index entries whose item no longer matched

@@ -121,7 +121,7 @@ func (s *Service) readQueryPages(
 			return resp, nil
 		}
 		maxPageTime = max(maxPageTime, time.Since(start))
-		full := found >= limit || size >= targetResponseBytes ||
+		full := found >= limit || size >= responseTarget(ctx) ||
 			size > admission.LargeMessageBytes && !s.gate.TryReserveMemory(ctx, size+admission.LargeMessageBytes)
 		isCostly := admission.BytesRead(ctx)-size > maxUnreturned/2 // the next page would probably exceed the limit
 		if truncated || full || isCostly || pageNum == maxQueryPages || deadlineWithin(ctx, 2*maxPageTime) {
@@ -129,6 +129,7 @@ func (s *Service) readQueryPages(
 			return resp, nil
 		}
 		resumeAfter(&read, page.LastKey)
+		read.LimitBytes = replicaLimit(ctx, read.LimitBytes, size)
 		// Read further ahead if the range holds many deleted or expired items. A page that only reached its
 		// size limit is no reason, because the next query would read the surplus again.
 		if page.NumDead > read.OverfetchItems {

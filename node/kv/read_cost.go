@@ -11,6 +11,7 @@ import (
 
 // readRange reads a page, and charges what the replicas read for it to the request in ctx.
 func (s *Service) readRange(ctx context.Context, req coordinator.PageRequest) (coordinator.Page, error) {
+	req.LimitBytes = replicaLimit(ctx, req.LimitBytes, 0)
 	page, err := s.coordinator.Range(ctx, req)
 	admission.RecordRead(ctx, page.ReadBytes)
 	return page, err

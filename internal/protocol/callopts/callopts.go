@@ -6,7 +6,10 @@
 // and Background.
 package callopts
 
-import "context"
+import (
+	"context"
+	"sync/atomic"
+)
 
 // Options lists every option of an in-process call. The zero value describes a remote call. Each
 // field names the function that sets it.
@@ -35,6 +38,9 @@ type Options struct {
 	// BatchReadBytes lowers the size limit of a BatchGet response, unless it is nil.
 	// See kv.WithBatchReadLimit.
 	BatchReadBytes *int
+	// WantedBytes lowers the size of the next response of a query or scan, unless it is nil.
+	// See kv.WithWantedBytes.
+	WantedBytes *atomic.Int64
 	// SessionCapacity lowers the number of versions that a session token may list, unless it is zero.
 	// See sessiontoken.WithSizeLimit.
 	SessionCapacity int
