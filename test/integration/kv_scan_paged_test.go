@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
@@ -17,6 +18,7 @@ type scanCost struct{ records, peerRequests float64 }
 // scanInPages scans the default bucket with one call for each o.Limit items.
 func (c *cluster) scanInPages(cl *client.Client, o client.ScanOptions) (keys []string, cost scanCost) {
 	const records, requests = "storage_records_examined_total", "peer_requests_sent_total"
+	synctest.Wait() // background requests now wait for the clock, which a scan does not advance
 	before := scanCost{c.metricSum(records), c.metricSum(requests)}
 	for {
 		numKeys := len(keys)
@@ -39,6 +41,7 @@ func TestScanLooksAheadAsFarAsItsLimit(t *testing.T) {
 			cfg.RepairInterval, cfg.ScrubRate, cfg.Partitions = 0, 0, 256
 		}})
 		cl := c.Client()
+		c.Settle()
 		for _, limit := range []int{0, 1, 100} {
 			// The scan reads one partition and surveys the rest.
 			if keys, cost := c.scanInPages(cl, client.ScanOptions{Limit: limit}); len(keys) > 0 || cost.peerRequests > 6 {
