@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/internal/base/workers"
 )
 
-// compactionCheckInterval is how often the scheduler checks whether more compactions may run. The
-// limit depends on the compaction backlog and on free disk space.
+// compactionCheckInterval is how often the scheduler checks whether a waiting compaction may run.
+// The limit depends on the compaction backlog and on free disk space.
 const compactionCheckInterval = 100 * time.Millisecond
 
 // maxParkedCompactions limits the compactions that wait in parkIfCanceled.
@@ -69,6 +69,7 @@ func (s *compactionScheduler) Unregister() {
 // TrySchedule grants a compaction if one may start. Pebble calls it with the DB mutex held.
 func (s *compactionScheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 	if !s.tryAcquire() {
+		workers.Notify(s.wake) // Pebble does not ask again
 		return false, nil
 	}
 	return true, s
@@ -174,29 +175,34 @@ func (s *compactionScheduler) UpdateGetAllowedWithoutPermission() {
 	workers.Notify(s.wake)
 }
 
-// run grants the compactions that TrySchedule refused earlier.
+// run grants the compactions that TrySchedule refused earlier. Only a refusal makes a compaction wait,
+// so run needs no timer from the time that it finds none waiting until TrySchedule wakes it.
 func (s *compactionScheduler) run() {
 	defer close(s.done)
-	ticker := time.NewTicker(compactionCheckInterval)
-	defer ticker.Stop()
+	var retry <-chan time.Time
 	for {
 		select {
-		case <-ticker.C:
+		case <-retry:
 		case <-s.wake:
 		case <-s.stop:
 			return
 		}
-		s.grantWaitingCompactions()
+		retry = nil
+		if s.grantWaitingCompactions() {
+			retry = time.After(compactionCheckInterval)
+		}
 	}
 }
 
-func (s *compactionScheduler) grantWaitingCompactions() {
+// grantWaitingCompactions starts as many compactions as it may, and reports whether more could be waiting.
+func (s *compactionScheduler) grantWaitingCompactions() (mayHaveMore bool) {
 	for s.tryAcquire() {
 		if waiting, _ := s.db.GetWaitingCompaction(); !waiting || !s.db.Schedule(s) {
 			s.release()
-			return
+			return waiting
 		}
 	}
+	return true
 }
 
 // Started does nothing.
