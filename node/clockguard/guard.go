@@ -187,9 +187,20 @@ func (g *Guard) MarkWallClockVerified() {
 	g.verifiedOriginMs.Store(g.originMs(g.clock.WallTime()))
 }
 
-// boundCheckInterval is how often Run checks whether the clock's persisted upper bound must be
-// raised.
-const boundCheckInterval = 50 * time.Millisecond
+const (
+	// boundCheckInterval is how often Run checks whether the clock's persisted upper bound must be
+	// raised, while timestamps are being issued.
+	boundCheckInterval = 50 * time.Millisecond
+	// idleAfter is the age of the latest timestamp at which a node counts as idle.
+	idleAfter = 500 * time.Millisecond
+)
+
+// idleCheckInterval replaces boundCheckInterval while the node is idle. The first write after that raises
+// the bound itself, and the next update is due only when half of the headroom is used up. The interval is
+// also well below idleAfter, so that Run notices every write.
+func (g *Guard) idleCheckInterval() time.Duration {
+	return min(max(g.boundHeadroom()/2, boundCheckInterval), idleAfter/2)
+}
 
 // boundHeadroom returns how far ahead of the current time RaiseUpperBound sets the clock's upper
 // bound.
@@ -262,7 +273,8 @@ const confirmRetryInterval = time.Second
 // An idle node writes nothing to disk. Run also asks the peers to confirm a jump, because a node that
 // only observes timestamps would never ask otherwise.
 func (g *Guard) Run(ctx context.Context) {
-	for workers.Sleep(ctx, boundCheckInterval) {
+	for interval := boundCheckInterval; workers.Sleep(ctx, interval); {
+		interval = boundCheckInterval
 		if g.UnconfirmedJump(g.clock.WallTime()) != 0 {
 			if err := g.CheckWallClock(ctx); err != nil {
 				workers.Sleep(ctx, confirmRetryInterval)
@@ -272,8 +284,9 @@ func (g *Guard) Run(ctx context.Context) {
 		latest := g.clock.Latest().Millis()
 		// The bound is not raised while the node is idle, so the first write after an idle period may have
 		// to wait until a new bound is synced to disk.
-		active := g.clock.WallTime().UnixMilli()-latest < 10*boundCheckInterval.Milliseconds()
-		if active && g.clock.Bound().Millis()-latest < g.boundHeadroom().Milliseconds()/2 {
+		if g.clock.WallTime().UnixMilli()-latest >= idleAfter.Milliseconds() {
+			interval = g.idleCheckInterval()
+		} else if g.clock.Bound().Millis()-latest < g.boundHeadroom().Milliseconds()/2 {
 			// The error can be ignored: the next iteration retries, and a write that needs a higher
 			// bound calls RaiseUpperBound itself and reports any error to its client.
 			_ = g.RaiseUpperBound(ctx, 0)

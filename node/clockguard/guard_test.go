@@ -3,8 +3,10 @@ package clockguard
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -84,5 +86,55 @@ func TestUnconfirmedJumpDoesNotAdvanceClock(t *testing.T) {
 	}
 	if err := clock.Observe(clock.Peek().Next()); err != nil {
 		t.Errorf("observing a ballot of that peer: %v", err)
+	}
+}
+
+// runGuard runs a Guard until the test ends. It returns a count of the wall clock's readings.
+func runGuard(t *testing.T, maxOffset time.Duration) (*Guard, *atomic.Int64) {
+	store, err := storage.Open(storage.Options{Dir: "data", FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
+	if err != nil {
+		t.Fatal(err)
+	}
+	start, readings := time.Now(), new(atomic.Int64)
+	clock := causal.NewClock(func() time.Time { readings.Add(1); return time.Now() }, maxOffset, 0)
+	g := New(clock, store, nil, func() time.Duration { return time.Since(start) }, time.Second)
+	var running sync.WaitGroup
+	running.Go(func() { g.Run(t.Context()) })
+	t.Cleanup(func() {
+		running.Wait()
+		_ = store.Close()
+	})
+	return g, readings
+}
+
+func TestIdleGuardWakesRarely(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, readings := runGuard(t, 500*time.Millisecond)
+		synctest.Sleep(10 * time.Second)
+		const readingsPerCheck = 2
+		if checks := readings.Load() / readingsPerCheck; checks == 0 || checks > 51 {
+			t.Errorf("the guard made %d checks in 10 s, want 1 to 51", checks)
+		}
+	})
+}
+
+// Only the first write after an idle period may wait for the disk, whenever it arrives.
+func TestGuardKeepsAheadOfWritesAfterIdlePeriod(t *testing.T) {
+	for _, maxOffset := range []time.Duration{250 * time.Millisecond, 500 * time.Millisecond, 2 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			g, _ := runGuard(t, maxOffset)
+			for phase := time.Duration(0); phase < idleAfter; phase += 23 * time.Millisecond {
+				synctest.Sleep(5*time.Second + phase)
+				if _, err := g.NowAfter(0); err != nil {
+					t.Fatal(err)
+				}
+				for range 2 * maxOffset / (10 * time.Millisecond) {
+					synctest.Sleep(10 * time.Millisecond)
+					if _, err := g.clock.Now(); err != nil {
+						t.Fatalf("maximum offset %v, phase %v: %v", maxOffset, phase, err)
+					}
+				}
+			}
+		})
 	}
 }
