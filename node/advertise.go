@@ -76,7 +76,6 @@ func (l *listeners) electionAddr(join []string) string {
 type advertisedPort struct {
 	name            string
 	bound, override string // the listen address, and the --*-advertise setting
-	followsRoute    bool
 	stored          func(metadata.NodeAttributes) string
 	to              *string // receives the address to advertise
 }
@@ -85,10 +84,9 @@ type advertisedPort struct {
 func (n *Node) chooseAdvertised(l *listeners, m machine) (err error) {
 	type attributes = metadata.NodeAttributes
 	for _, p := range []advertisedPort{
-		{"client", n.addrs.Client, n.cfg.ClientAdvertise, false, func(a attributes) string { return a.ClientAddr }, &l.clientAdvertise},
-		{"peer", n.addrs.Peer, n.cfg.PeerAdvertise, true, func(a attributes) string { return a.PeerAddr }, &l.peerAdvertise},
-		{"gossip", n.addrs.Gossip, n.cfg.GossipAdvertise, true,
-			func(a attributes) string { return a.GossipAddr }, &l.gossipAdvertise},
+		{"client", n.addrs.Client, n.cfg.ClientAdvertise, func(a attributes) string { return a.ClientAddr }, &l.clientAdvertise},
+		{"peer", n.addrs.Peer, n.cfg.PeerAdvertise, func(a attributes) string { return a.PeerAddr }, &l.peerAdvertise},
+		{"gossip", n.addrs.Gossip, n.cfg.GossipAdvertise, func(a attributes) string { return a.GossipAddr }, &l.gossipAdvertise},
 	} {
 		// Advertise asks for the interfaces only if it has to choose.
 		if *p.to, err = config.Advertise(p.bound, p.override, func() ([]net.Addr, error) { return n.choose(p, m) }); err != nil {
@@ -124,7 +122,7 @@ func (n *Node) choose(p advertisedPort, m machine) ([]net.Addr, error) {
 			port.Taken = append(port.Taken, p.stored(member))
 		}
 	}
-	if p.followsRoute && !port.KeepsStored(locals) { // a member's restart must not wait for DNS
+	if !port.KeepsStored(locals) { // a member's restart must not wait for DNS
 		port.Routes = routesTo(m.seeds())
 	}
 	c, ok := addressing.Choose(port, locals)

@@ -41,8 +41,9 @@ func TestAdvertisedAddressesOnTwoNetworks(t *testing.T) {
 	member := t.TempDir()
 	for _, c := range []struct{ dir, args, want string }{
 		{member, "--host=:: --bootstrap-expect=1 --peer-advertise=10.1.0.1 --gossip-advertise=10.1.0.1", "10.1.0.1 10.1.0.1 10.1.0.1"},
-		{member, "--host=:: " + second, "10.1.0.1 10.1.0.1 10.1.0.1"},
-		{t.TempDir(), "--host=:: " + second, "10.1.0.1 10.2.0.1 10.2.0.1"},
+		{member, "--host=:: " + second, "10.1.0.1 10.1.0.1 10.1.0.1 10.1.0.1"},
+		{t.TempDir(), "--host=:: " + second, "10.2.0.1 10.2.0.1 10.2.0.1 10.2.0.1"},
+		{t.TempDir(), "--host=:: --client-advertise=10.1.0.1 " + second, "10.1.0.1 10.2.0.1 10.2.0.1 10.1.0.1"},
 		{t.TempDir(), "--host=db1 --bootstrap-expect=2 --join=db1:7402,10.2.0.1:1", "db1 10.2.0.1 10.2.0.1"},
 		{t.TempDir(), "--host=db1", "db1 127.0.1.1 127.0.1.1"},
 		{t.TempDir(), "--host=203.0.113.1", "203.0.113.1 is not among this machine's addresses [10.1.0.1 10.2.0.1 fd00::1]"},
@@ -57,8 +58,8 @@ func TestAdvertisedAddressesOnTwoNetworks(t *testing.T) {
 	}
 }
 
-// advertisedHosts runs a node, and returns the hosts of its client, peer and gossip addresses, or its error. A
-// node with --bootstrap-expect must become the bootstrap node.
+// advertisedHosts runs a node, and returns the hosts of its client, peer, gossip and HTTP addresses, or its error.
+// A node with --bootstrap-expect must become the bootstrap node.
 func advertisedHosts(t *testing.T, args string) string {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	config.AddFlags(flags)
@@ -80,7 +81,8 @@ func advertisedHosts(t *testing.T, args string) string {
 		}
 	}
 	self := n.metadataManager.Self()
-	return strings.NewReplacer(":7400", "", ":7401", "", ":7402", "").Replace(self.ClientAddr + " " + self.PeerAddr + " " + self.GossipAddr)
+	return strings.NewReplacer(":7400", "", ":7401", "", ":7402", "", ":7403", "").Replace(
+		strings.Join([]string{self.ClientAddr, self.PeerAddr, self.GossipAddr, self.HTTPAddr}, " "))
 }
 
 // inNamespaces reports whether the test has its own network and mounts. If not, it runs the test in a process

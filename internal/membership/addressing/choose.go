@@ -24,8 +24,7 @@ type Port struct {
 	Stored string
 	// Taken lists the addresses that the other members advertise for the same purpose.
 	Taken []string
-	// Routes is empty for a port that other nodes do not connect to.
-	// The route to --join says nothing about where the clients are, so the client port ignores it.
+	// Routes lead to the addresses in --join.
 	Routes []Route
 }
 
