@@ -67,7 +67,7 @@ func (m metricSource) Sample() telemetry.Sample {
 
 func (m metricSource) nodeStats() telemetry.Node {
 	out := telemetry.Node{
-		Ready: m.n.status.NotReadyReason() == "", ClockAhead: m.n.clock.AheadOfWallTime(),
+		Ready: m.n.status.NotReadyReason() == "", Spare: m.n.status.IsSpare(), ClockAhead: m.n.clock.AheadOfWallTime(),
 		ConcurrencyLimit: m.n.admission.AdaptiveLimit(),
 		RemoteLimit:      m.n.admission.Remote.Limit(),
 	}

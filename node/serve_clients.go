@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/internal/security/tlsconn"
 	"github.com/starling-db/starling/internal/transport/frames"
 	"github.com/starling-db/starling/internal/transport/inprocess"
+	"github.com/starling-db/starling/internal/transport/nodehttp"
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/kv"
@@ -48,7 +49,7 @@ func clientMessageLimit(cfg config.Config) int {
 
 func newClientServer(
 	cfg config.Config, memory config.MemoryBudget, tls *tlsconn.Layer, gate *admission.Gate, items *kv.Service,
-	cluster pb.ClusterServer, dataServices []inprocess.Service,
+	cluster pb.ClusterServer, dataServices []inprocess.Service, isSpare func() bool,
 ) *clientServer {
 	srv := grpc.NewServer(
 		grpc.Creds(tls.Credentials()),
@@ -75,10 +76,27 @@ func newClientServer(
 	}
 	srv.RegisterService(gate.ClusterServiceDesc(), cluster)
 	s := &clientServer{Server: srv, health: health.NewServer(), kv: items}
-	healthpb.RegisterHealthServer(srv, s.health)
+	healthpb.RegisterHealthServer(srv, spareHealth{s.health, isSpare})
 	s.setServing(false)
 	reflection.Register(srv)
 	return s
+}
+
+// spareHealth adds a service name to the standard health service. A spare reports SERVING only for that name, so
+// that load balancers send it no requests.
+type spareHealth struct {
+	*health.Server
+	isSpare func() bool
+}
+
+func (h spareHealth) Check(ctx context.Context, req *healthpb.HealthCheckRequest) (*healthpb.HealthCheckResponse, error) {
+	switch {
+	case req.GetService() != nodehttp.SpareProbe:
+		return h.Server.Check(ctx, req)
+	case h.isSpare():
+		return &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVING}, nil
+	}
+	return &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_NOT_SERVING}, nil
 }
 
 // setServing sets the status that the standard health service reports for the server, KV and

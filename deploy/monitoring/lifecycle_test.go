@@ -122,6 +122,10 @@ var lifeCycles = []lifeCycle{
 	{"StarlingMemberDead", minute, 20,
 		singleSignal(`starling_peers{state="left"}`, patternOf(0, 1, 1, 1, 0), patternOf(1))},
 	{"StarlingNotReady", minute, 20, singleSignal("starling_ready", patternOf(absent, 0, 0, 1, 1), patternOf(0))},
+	{"StarlingNotReady", minute, 20, []signal{ // a spare, and a member that has lost its data
+		{"starling_ready", patternOf(0), patternOf(0), nil},
+		{"starling_spare", patternOf(1), patternOf(0), nil},
+	}},
 	{"StarlingClocksDiffer", minute, 20, []signal{
 		{`starling_clock_refusals_total{source="peer"}`, patternOf(absent), patternOf(1), patternOf(0)},
 	}},

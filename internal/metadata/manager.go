@@ -32,6 +32,8 @@ type Manager struct {
 	// current is the latest persisted version of the cluster metadata.
 	current      atomic.Pointer[publishedState]
 	bootstrapped chan struct{} // closed once this node belongs to a cluster
+	// observed is the metadata that this node has seen without adopting it, or nil; see SpareFor.
+	observed atomic.Pointer[publishedState]
 
 	// stateLock serializes changes to persisted state and is held across the fsync. It is a channel
 	// rather than a mutex so that waiting can be canceled through a context.

@@ -43,6 +43,7 @@ func (m *Manager) mergeDocument(ctx context.Context, d *Document) (changed bool,
 			return cur, nil // before bootstrap, node attributes spread only through gossip
 		case !cur.Bootstrapped() && !d.HasMember(m.opts.ID) && !d.awaitsHandoff(m.opts.ID) && !m.opts.AutoJoin &&
 			!d.hasStagedJoin(m.opts.ID, m.self.Name) && !hasIntent(d.wire, m.opts.ID, d.epoch.Number+1):
+			m.observe(d)
 			return nil, ErrNotMember
 		}
 		if err := m.checkRemoval(cur, merged); err != nil {

@@ -75,6 +75,11 @@ func (s *ServingStatus) NotReadyReason() string {
 	return reason
 }
 
+// IsSpare reports whether the node serves no requests only because it is a spare.
+func (s *ServingStatus) IsSpare() bool {
+	return s.meta.SpareFor() != nil && s.store.Err() == nil && !s.Stopping()
+}
+
 // NotServingPeersReason returns why the node does not serve data requests from peers, or "" if it
 // does.
 func (s *ServingStatus) NotServingPeersReason() string {

@@ -1,6 +1,7 @@
 package handoff
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/peers"
@@ -25,6 +27,7 @@ type ConnectionCheck struct {
 	view      *cluster.View
 	peers     *peers.Peers
 	pings     Pings
+	meta      *metadata.Manager
 	startTime time.Duration // on the monotonic clock
 
 	lock        chan struct{} // held during a query; guards the fields below
@@ -34,8 +37,8 @@ type ConnectionCheck struct {
 }
 
 // NewConnectionCheck returns the check for a node that starts now.
-func NewConnectionCheck(view *cluster.View, p *peers.Peers, pings Pings) *ConnectionCheck {
-	return &ConnectionCheck{view: view, peers: p, pings: pings, startTime: view.MonotonicNow(), lock: make(chan struct{}, 1)}
+func NewConnectionCheck(view *cluster.View, p *peers.Peers, pings Pings, meta *metadata.Manager) *ConnectionCheck {
+	return &ConnectionCheck{view: view, peers: p, pings: pings, meta: meta, startTime: view.MonotonicNow(), lock: make(chan struct{}, 1)}
 }
 
 // Check returns an error if this node cannot take the place of another member that stops. Otherwise, its
@@ -47,22 +50,28 @@ func (c *ConnectionCheck) Check(ctx context.Context, detailed bool) (warnings []
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+	snap := cmp.Or(c.meta.SpareFor(), c.view.Snapshot())
 	if c.view.MonotonicNow() >= c.cachedUntil {
 		// Other callers reuse the result, so this one must not cancel the query, which has its own timeout.
-		c.query(context.WithoutCancel(ctx))
+		c.query(context.WithoutCancel(ctx), snap)
 	}
-	return c.observe(detailed).evaluate()
+	return c.observe(snap, detailed).evaluate()
 }
 
-func (c *ConnectionCheck) query(ctx context.Context) {
+func (c *ConnectionCheck) query(ctx context.Context, snap *metadata.Snapshot) {
 	c.replies, c.uptime = make(map[ring.NodeID]*peerpb.ListHintsReply), c.view.MonotonicNow()-c.startTime
 	req := &peerpb.PeerRequest{Body: &peerpb.PeerRequest_ListHints{ListHints: &peerpb.ListHints{}}}
-	c.peers.Broadcast(ctx, c.view, req, func(id ring.NodeID, reply *peerpb.PeerReply) { c.replies[id] = reply.GetListHints() })
+	if !c.view.Snapshot().Bootstrapped() { // the members refuse that request from a spare, which has no hints anyway
+		req.Body = &peerpb.PeerRequest_Ping{Ping: &peerpb.Ping{}}
+	}
+	c.peers.Multicast(ctx, c.view, snap.DataHolders(), req, func(id ring.NodeID, reply *peerpb.PeerReply) {
+		c.replies[id] = reply.GetListHints()
+	})
 	c.cachedUntil = c.view.MonotonicNow() + checkCacheTTL
 }
 
-func (c *ConnectionCheck) observe(detailed bool) connections {
-	snap, self := c.view.Snapshot(), c.view.Self()
+func (c *ConnectionCheck) observe(snap *metadata.Snapshot, detailed bool) connections {
+	self := c.view.Self()
 	out := connections{isMember: snap.IsMember(self), members: len(snap.Members()), detailed: detailed}
 	out.peerAddr = c.view.Attributes(self).PeerAddr
 	for _, m := range snap.Members() {
@@ -72,7 +81,7 @@ func (c *ConnectionCheck) observe(detailed bool) connections {
 		reply, answered := c.replies[m.ID]
 		_, unready := c.view.NotReadySince(m.ID)
 		out.peers = append(out.peers, peerConnection{
-			name: c.view.Name(m.ID), answers: answered, pings: c.pings.PingedBy(m.ID), ready: !unready,
+			name: cmp.Or(c.view.Attributes(m.ID).Name, snap.NodeName(m.ID)), answers: answered, pings: c.pings.PingedBy(m.ID), ready: !unready,
 			reachesMajority: reply.GetReachesMajority(),
 			holdsHints:      slices.ContainsFunc(reply.GetHints(), func(h *pb.HintStatus) bool { return predatesStart(h, self, c.uptime) }),
 		})
@@ -122,8 +131,11 @@ func (c connections) evaluate() (warnings []string, err error) {
 		warnings = append(warnings, "warning: "+c.describeOneWay(oneWay))
 	}
 	if down := c.matching(func(p peerConnection) bool { return !p.answers || !p.ready }); len(down) > 0 {
-		warnings = append(warnings, "warning: without "+c.list(down)+" (down, unreachable or not ready), this node may still "+
-			"lack writes, and stopping another node may leave partitions without a quorum; run starling doctor")
+		risk := "stopping another node may leave partitions without a quorum"
+		if c.isMember {
+			risk = "this node may still lack writes, and " + risk
+		}
+		warnings = append(warnings, "warning: without "+c.list(down)+" (down, unreachable or not ready), "+risk+"; run starling doctor")
 	}
 	if holders := c.matching(func(p peerConnection) bool { return p.holdsHints }); len(holders) > 0 {
 		warnings = append(warnings, "warning: writes that this node missed have yet to arrive from "+c.list(holders)+

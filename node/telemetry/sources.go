@@ -80,6 +80,7 @@ type NodeInfo struct {
 // Node holds node-wide metrics.
 type Node struct {
 	Ready                bool          `metric:"ready" help:"1 if the node is ready to serve requests."`
+	Spare                bool          `metric:"spare" help:"1 if the node is not ready only because it is a spare."`
 	Epoch                uint64        `metric:"epoch" help:"Current ring epoch (the version number of the cluster topology)."`
 	UnderReplicated      int           `metric:"partitions_under_replicated" help:"Partitions with an owner that this node sees as down. While this node is streaming or rebuilding, its own partitions count too."`
 	Unavailable          int           `metric:"partitions_unavailable" help:"Partitions with too few live owners for a strict quorum at some bucket's R or W, as seen by this node."`

@@ -78,6 +78,8 @@ func (n *fakeNode) Health() error {
 func (n *fakeNode) Warnings(context.Context) []string   { return n.warnings }
 func (n *fakeNode) CheckCaughtUp(context.Context) error { return nil }
 
+func (n *fakeNode) IsSpare() bool { return false }
+
 func (n *fakeNode) CheckComplete(context.Context) error { return nil }
 
 func (n *fakeNode) CheckConnected(context.Context) ([]string, error) { return nil, nil }

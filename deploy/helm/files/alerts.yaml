@@ -91,7 +91,7 @@ groups:
           summary: 'A cluster member is dead or has stopped, according to its peers'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingmemberdead
       - alert: StarlingNotReady
-        expr: starling_ready == 0
+        expr: starling_ready == 0 unless starling_spare == 1
         for: 5m
         labels: {severity: ticket}
         annotations:

@@ -10,6 +10,12 @@ import (
 // IDHeader is the HTTP response header that holds the ID of the responding node.
 const IDHeader = "Starling-Node-Id"
 
+// SpareProbe is the parameter of /readyz, and the name in the gRPC health service, for which a spare passes.
+const SpareProbe = "spare"
+
+// SpareNote follows the word "ready" in the result of a spare's probe.
+const SpareNote = "is a spare, and serves no requests until it joins the cluster"
+
 // DialAddr returns a dialable address for a node's HTTP port. httpAddr is the node's HTTP listen
 // address or advertised address. If it names a specific host, DialAddr returns it unchanged.
 // Otherwise, as in ":8080", DialAddr takes the host from clientAddr.

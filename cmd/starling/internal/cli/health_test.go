@@ -68,6 +68,27 @@ func TestHealth(t *testing.T) {
 	}
 }
 
+func TestHealthOfSpare(t *testing.T) {
+	settings := config.Default()
+	settings.Name, settings.Dir, settings.BootstrapExpect = "a", t.TempDir(), 1
+	for _, addr := range []*string{&settings.ClientAddr, &settings.PeerAddr, &settings.GossipAddr, &settings.HTTPAddr} {
+		*addr = "127.0.0.1:0"
+	}
+	member, _ := startNode(t, settings)
+	settings.Name, settings.Dir, settings.BootstrapExpect, settings.Join = "b", t.TempDir(), 0, []string{member.Gossip}
+	spare, _ := startNode(t, settings)
+	for args, want := range map[string]string{
+		"--http-addr " + spare.HTTP:                    "this node is a spare",
+		"--http-addr " + spare.HTTP + " --settled":     "this node is a spare",
+		"--addr " + spare.Client + "," + member.Client: "the node at " + spare.Client + " is a spare",
+	} {
+		got := cli{}.mustRun(t, strings.Fields("health --wait 1m "+args)...)
+		if !strings.HasPrefix(got, "ready\n") || strings.Count(got, "is a spare") != 1 || !strings.Contains(got, want) {
+			t.Errorf("%s: %q", args, got)
+		}
+	}
+}
+
 // checkHealthTargets checks which ports the health command probes, given the addresses of a ready
 // node.
 func checkHealthTargets(t *testing.T, client, web string) {

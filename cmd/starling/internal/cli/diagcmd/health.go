@@ -29,6 +29,7 @@ import (
 	"github.com/starling-db/starling/internal/encoding/shellquote"
 	"github.com/starling-db/starling/internal/security/certs"
 	"github.com/starling-db/starling/internal/security/identity"
+	"github.com/starling-db/starling/internal/transport/nodehttp"
 	"github.com/starling-db/starling/node/config"
 )
 
@@ -53,10 +54,12 @@ func healthCommand(env *cmdenv.Env) *cobra.Command {
 		Short: "Check whether nodes are ready to serve requests",
 		Long: `Check whether nodes are ready to serve requests. The exit code is 0 if all are ready, 1 if a node is
 not ready, and 3 if a node does not respond within --timeout (default 3s). Use --wait to retry.
+A spare passes once it has found its cluster, although it serves no requests. A load balancer must
+therefore probe /readyz instead.
 
 With --addr or STARLING_ADDR, the command checks the client port of each listed node. With
 --http-addr, it checks the HTTP port of one node and, if the node is not ready, reports why. Use
---http-addr in a readiness probe, especially in a container that has no other tools.
+--http-addr in the health check of a container that has no other tools.
 
 Flags take precedence over environment variables. STARLING_ADDR is ignored if you set
 STARLING_HTTP_ADDR or pass --settled. If no address is set, the command checks the default HTTP
@@ -66,7 +69,8 @@ configuration file, so pass --http-addr if the address is set there.
 During a rolling restart, use --settled to find out when it is safe to restart the next node. A node
 is considered settled once it has joined, reaches most members and is reached by them, has streamed or
 rebuilt its replicas, and has caught up on the writes that it missed. It waits for those writes for at
-most ten minutes. The check passes while another member is down, but prints a warning.
+most ten minutes. A spare is settled once it reaches most members. The check passes while another
+member is down, but prints a warning.
 
 For a node that uses TLS, pass --cert-dir, or set STARLING_CERTS to the value that the node uses.`,
 		Example: `  starling health
@@ -86,19 +90,21 @@ For a node that uses TLS, pass --cert-dir, or set STARLING_CERTS to the value th
 			if err != nil {
 				return err
 			}
-			response := ""
+			lines := []string{"ready"}
 			for _, p := range probes {
-				if response, err = retryProbe(cmd.Context(), env, wait, p.addr, tlsConfig, p.check); err != nil {
+				response, err := retryProbe(cmd.Context(), env, wait, p.addr, tlsConfig, p.check)
+				if err != nil {
 					return err
 				}
+				lines = append(lines, strings.Split(response, "\n")[1:]...)
 			}
 			if env.Output == cmdenv.JSON {
-				if lines := strings.Split(response, "\n"); len(lines) > 1 {
+				if len(lines) > 1 {
 					result["warnings"] = lines[1:]
 				}
 				return env.WriteJSON(result)
 			}
-			_, err = fmt.Fprintln(env.Stdout, response)
+			_, err = fmt.Fprintln(env.Stdout, strings.Join(lines, "\n"))
 			return err
 		},
 	}
@@ -211,7 +217,14 @@ func probeGRPC(ctx context.Context, addr string, tlsConfig *tls.Config) (respons
 	if err != nil {
 		return "", cmdenv.Usagef("--addr %s: %w", addr, err)
 	}
-	reply, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{})
+	health, response := healthpb.NewHealthClient(conn), "ready"
+	reply, err := health.Check(ctx, &healthpb.HealthCheckRequest{})
+	if err == nil && reply.GetStatus() != healthpb.HealthCheckResponse_SERVING {
+		// A node of release 0.8 does not know this name, and returns an error. The first reply then stands.
+		if spare, err := health.Check(ctx, &healthpb.HealthCheckRequest{Service: nodehttp.SpareProbe}); err == nil {
+			reply, response = spare, "ready\nnote: the node at "+addr+" "+nodehttp.SpareNote
+		}
+	}
 	if err = errors.Join(err, conn.Close()); err != nil {
 		return "", fmt.Errorf("%w from %s: %w", errNoResponse, addr, err)
 	}
@@ -219,7 +232,7 @@ func probeGRPC(ctx context.Context, addr string, tlsConfig *tls.Config) (respons
 		return "", fmt.Errorf("the node at %s is not ready; to see why, run starling status --addr %s",
 			addr, shellquote.Word(addr))
 	}
-	return "ready", nil
+	return response, nil
 }
 
 // dialAddress converts a listen address to an address that can be dialed from the same machine.
@@ -240,13 +253,13 @@ func dialAddress(listenAddr string) (string, error) {
 
 // probeReady requests a node's /readyz endpoint and returns the response body.
 func probeReady(ctx context.Context, addr string, tlsConfig *tls.Config) (response string, err error) {
-	return probeHTTP(ctx, addr, "/readyz", "is not ready", tlsConfig)
+	return probeHTTP(ctx, addr, "/readyz?"+nodehttp.SpareProbe, "is not ready", tlsConfig)
 }
 
 // probeCaughtUp is like probeReady, but also requires the node to have caught up on the writes that
 // it missed while it was down.
 func probeCaughtUp(ctx context.Context, addr string, tlsConfig *tls.Config) (response string, err error) {
-	return probeHTTP(ctx, addr, "/readyz?settled&complete&connected", "is not settled", tlsConfig)
+	return probeHTTP(ctx, addr, "/readyz?settled&complete&connected&"+nodehttp.SpareProbe, "is not settled", tlsConfig)
 }
 
 // probeHTTP requests a health endpoint, which responds with 503 and a reason if the check fails.
