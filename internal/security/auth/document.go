@@ -223,14 +223,6 @@ func (d *Document) merge(o *Document) (*Document, error) {
 	return next, nil
 }
 
-// withGrant returns a copy of d in which g is granted at the given time.
-func (d *Document) withGrant(g grant, at causal.HLC) (*Document, error) {
-	entries := maps.Clone(d.entries)
-	e := entries[g]
-	entries[g] = grantState{revocations: e.revocations, revocationsSeenAtGrant: e.revocations, grantedAt: at}
-	return d.withEntries(entries).withEncodingWithinLimit()
-}
-
 // withEntries returns a copy of d with its grants replaced by entries. The caller must call
 // withEncoding on the result to fill in the encoding and fingerprint.
 func (d *Document) withEntries(entries map[grant]grantState) Document {
@@ -247,20 +239,4 @@ func (d Document) withEncodingWithinLimit() (*Document, error) {
 		return nil, ErrDocumentTooLarge
 	}
 	return next, err
-}
-
-// withRevocation returns a copy of d in which the given node has revoked g at the given time.
-func (d *Document) withRevocation(g grant, by ring.NodeID, at causal.HLC) (*Document, error) {
-	entries := maps.Clone(d.entries)
-	e := entries[g]
-	revoked := maps.Clone(e.revocations)
-	if revoked == nil {
-		revoked = make(map[ring.NodeID]uint64, 1)
-	}
-	// The node's entry in the version vector must increase with every revocation. Adding 1 is not
-	// enough if a disk rollback has reset the entry, so also raise it to the current timestamp.
-	revoked[by] = max(revoked[by]+1, uint64(at))
-	entries[g] = grantState{revocations: revoked, revocationsSeenAtGrant: e.revocationsSeenAtGrant,
-		grantedAt: e.grantedAt}
-	return d.withEntries(entries).withEncoding()
 }

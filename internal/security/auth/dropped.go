@@ -39,12 +39,8 @@ func (m *Manager) resolveBucket(nameOrLabel string) (string, uint64, error) {
 	if err == nil {
 		return nameOrLabel, id, nil
 	}
-	if name, id, ok := ParseDroppedLabel(nameOrLabel); ok {
-		for g, e := range m.current.Load().doc.entries {
-			if g.bucket == name && g.bucketID == id && e.grantedAt != 0 {
-				return name, id, nil
-			}
-		}
+	if name, id, ok := ParseDroppedLabel(nameOrLabel); ok && m.current.Load().everGranted.buckets[boundBucket{name, id}] {
+		return name, id, nil
 	}
 	return "", 0, fmt.Errorf("%w %.255q: create it before the grant, with the conflict policy that its users need "+
 		"(starling bucket create NAME --conflict POLICY)", err, nameOrLabel)

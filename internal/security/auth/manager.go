@@ -66,6 +66,7 @@ type accessListView struct {
 	tokenKeys     []*macKeys // keys that sign bearer tokens; entry i is derived from doc.keys[i]
 	revokedTokens map[tokenIDHash]bool
 	quotas        map[string]Quota // only the users that have a limit
+	everGranted   grantedNames
 }
 
 func newAccessListView(d *Document) *accessListView {
@@ -73,7 +74,32 @@ func newAccessListView(d *Document) *accessListView {
 	for _, id := range d.revokedTokens {
 		revoked[hashTokenID(id)] = true
 	}
-	return &accessListView{d, d.permissions(), deriveTokenKeys(d.keys), revoked, d.activeQuotas()}
+	return &accessListView{d, d.permissions(), deriveTokenKeys(d.keys), revoked, d.activeQuotas(), d.grantedNames()}
+}
+
+// grantedNames holds the names that appear in a grant, even in one that has since been revoked.
+type grantedNames struct {
+	principals map[string]bool
+	buckets    map[boundBucket]bool
+}
+
+type boundBucket struct {
+	name string
+	id   uint64
+}
+
+func (d *Document) grantedNames() grantedNames {
+	names := grantedNames{map[string]bool{}, map[boundBucket]bool{}}
+	for g, e := range d.entries {
+		if e.grantedAt == 0 {
+			continue
+		}
+		names.principals[g.grantee], names.buckets[boundBucket{g.bucket, g.bucketID}] = true, true
+		if g.role != "" {
+			names.principals[rolePrefix+g.role] = true
+		}
+	}
+	return names
 }
 
 // Open returns a Manager for the access list stored on disk.
@@ -187,57 +213,11 @@ func (m *Manager) GrantOrRevoke(grants []*pb.Grant, revoke bool) error {
 		}
 	}
 	return m.update(func(d *Document) (*Document, error) {
-		for _, g := range parsed {
-			at, err := m.opts.Clock.NowAfter(d.entries[g].grantedAt)
-			if err != nil {
-				return nil, err
-			}
-			if revoke {
-				d, err = m.revoke(d, g, at)
-			} else {
-				d, err = d.withGrant(g, at)
-			}
-			if err != nil {
-				return nil, err
-			}
+		if revoke {
+			return m.withRevocations(d, parsed)
 		}
-		return d, nil
+		return m.withGrants(d, parsed)
 	})
-}
-
-// revoke returns d with g revoked. If g names neither a permission nor a role, revoke removes
-// everything that the grantee has, including the password and tokens. The revocation is recorded
-// even if the grant is not active on this node, because a node on the other side of a network
-// partition may have made the grant.
-func (m *Manager) revoke(d *Document, g grant, at causal.HLC) (*Document, error) {
-	var toRevoke []grant
-	all := g.permission == 0 && g.role == ""
-	if !all {
-		g.bucketID, _ = m.opts.Buckets.BucketID(g.bucket) // 0 if there is no such bucket
-		toRevoke = append(toRevoke, g)
-	}
-	if name, id, ok := ParseDroppedLabel(g.bucket); ok {
-		dropped := g
-		dropped.bucket, dropped.bucketID = name, id
-		toRevoke = append(toRevoke, dropped)
-	}
-	for _, existing := range d.sortedGrants() {
-		rebound := existing
-		rebound.bucketID = g.bucketID
-		if existing != g && (rebound == g || all && existing.grantee == g.grantee) {
-			toRevoke = append(toRevoke, existing)
-		}
-	}
-	var err error
-	for _, existing := range toRevoke {
-		if d, err = d.withRevocation(existing, m.opts.Self, at); err != nil {
-			return nil, err
-		}
-	}
-	if all && !strings.HasPrefix(g.grantee, rolePrefix) {
-		return m.withPassword(d, g.grantee, "")
-	}
-	return d, nil
 }
 
 // validate returns an error if g is not a well-formed grant or revocation.
@@ -294,11 +274,6 @@ func (m *Manager) ListGrants() (out []*pb.Grant) {
 // it has a password or appears in a grant, even a revoked grant. A user who has only a certificate
 // or a token is unknown, because issuing these leaves no record.
 func (m *Manager) HasPrincipal(name string) bool {
-	d := m.current.Load().doc
-	for g, e := range d.entries {
-		if e.grantedAt != 0 && (g.grantee == name || g.role != "" && rolePrefix+g.role == name) {
-			return true
-		}
-	}
-	return d.passwords[name].hash.Reveal() != ""
+	p := m.current.Load()
+	return p.everGranted.principals[name] || p.doc.passwords[name].hash.Reveal() != ""
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/security/identity"
 	"github.com/starling-db/starling/internal/security/secret"
-	"github.com/starling-db/starling/ring"
 )
 
 // Password length limits, in bytes.
@@ -133,27 +132,14 @@ func passwordsFromProto(wire []*peerpb.UserPassword) (map[string]passwordState, 
 	return out, nil
 }
 
-// withPassword returns a copy of d with the user's password hash replaced. An empty hash removes
-// the password.
-func (m *Manager) withPassword(d *Document, user, hash string) (*Document, error) {
-	old := d.passwords[user]
+// changedPassword returns the state that replaces old. An empty hash removes the password.
+func (m *Manager) changedPassword(old passwordState, hash string) (passwordState, error) {
 	at, err := m.opts.Clock.NowAfter(max(old.grantedAt, causal.HLC(old.lastChangeHLC())))
 	if err != nil {
-		return nil, err
+		return passwordState{}, err
 	}
-	revoked := maps.Clone(old.revocations)
-	if revoked == nil {
-		revoked = make(map[ring.NodeID]uint64, 1)
-	}
-	revoked[m.opts.Self] = max(old.lastChangeHLC()+1, uint64(at))
-	next := d.withEntries(d.entries)
-	next.passwords = mergePasswords(d.passwords, nil)
-	next.passwords[user] = passwordState{secret.New(hash),
-		grantState{revocations: revoked, revocationsSeenAtGrant: revoked, grantedAt: at}}
-	if hash == "" {
-		return next.withEncoding()
-	}
-	return next.withEncodingWithinLimit()
+	revoked := old.revokedBy(m.opts.Self, at).revocations
+	return passwordState{secret.New(hash), grantState{revocations: revoked, revocationsSeenAtGrant: revoked, grantedAt: at}}, nil
 }
 
 // SetPassword stores a user's password hash, or removes the password if hash is empty. It
@@ -162,5 +148,15 @@ func (m *Manager) SetPassword(user, hash string) error {
 	if err := validateUserName(user); err != nil {
 		return err
 	}
-	return m.update(func(d *Document) (*Document, error) { return m.withPassword(d, user, hash) })
+	return m.update(func(d *Document) (_ *Document, err error) {
+		next := d.withEntries(d.entries)
+		next.passwords = mergePasswords(d.passwords, nil)
+		if next.passwords[user], err = m.changedPassword(d.passwords[user], hash); err != nil {
+			return nil, err
+		}
+		if hash == "" {
+			return next.withEncoding()
+		}
+		return next.withEncodingWithinLimit()
+	})
 }

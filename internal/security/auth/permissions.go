@@ -53,24 +53,24 @@ func (d *Document) permissions() *Permissions {
 	r := &Permissions{grantsByUser: make(map[string][]grant, len(direct))}
 	for name := range direct {
 		if !strings.HasPrefix(name, rolePrefix) {
-			r.grantsByUser[name] = expandRoles(direct, name, make(map[string]bool))
+			r.grantsByUser[name] = appendGrants(nil, direct, name, make(map[string]bool))
 		}
 	}
 	return r
 }
 
-// expandRoles returns the grants of a user or role, including those inherited transitively from
+// appendGrants appends the grants of a user or role, including those inherited transitively from
 // roles. visited guards against cycles.
-func expandRoles(direct map[string][]grant, name string, visited map[string]bool) (out []grant) {
+func appendGrants(out []grant, direct map[string][]grant, name string, visited map[string]bool) []grant {
 	if visited[name] {
-		return nil
+		return out
 	}
 	visited[name] = true
 	for _, g := range direct[name] {
 		if g.role == "" {
 			out = append(out, g)
 		} else {
-			out = append(out, expandRoles(direct, rolePrefix+g.role, visited)...)
+			out = appendGrants(out, direct, rolePrefix+g.role, visited)
 		}
 	}
 	return out
