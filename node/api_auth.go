@@ -37,6 +37,11 @@ func (b *APIBackend) AccessKeyUser(key AccessKey) string {
 	return b.node.admission.AccessKeyUser(auth.AccessKey{Token: key.Token})
 }
 
+// IsAccessKeyExpired reports whether id belongs to an access key of this cluster that has expired.
+func (b *APIBackend) IsAccessKeyExpired(id string) bool {
+	return b.node.accessControl.Manager().IsAccessKeyExpired(id, b.node.opts.Now())
+}
+
 // RecordBadSignature counts and logs the denial of a request whose signature is missing or invalid.
 // The text of cause is logged, so it must contain no secret.
 func (b *APIBackend) RecordBadSignature(ctx context.Context, cause error) {

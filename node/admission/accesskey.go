@@ -2,6 +2,7 @@ package admission
 
 import (
 	"context"
+	"errors"
 
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/security/tlsconn"
@@ -21,7 +22,9 @@ func (g *Gate) LookUpAccessKey(ctx context.Context, id string) (auth.AccessKey, 
 		if err == nil {
 			return key, nil
 		}
-		reason = "rejected the access key: " + err.Error() + "; request a new access key (starling user key)"
+		if reason = "rejected the access key: " + err.Error(); !errors.Is(err, auth.ErrNoGrant) {
+			reason += "; request a new access key (starling user key)"
+		}
 	}
 	err := g.unauthenticatedError(reason)
 	g.recordDenial(ctx, dynamoDBAuditTarget, err)

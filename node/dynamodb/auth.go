@@ -54,6 +54,18 @@ func (r *request) readSignedBody(op operation) (context.Context, []byte, error) 
 	return ctx, body, r.reserveMemory(ctx, r.node.Bodies, &r.bodyQuota, jsonMemoryFactor*int64(len(body)))
 }
 
+// distinguishExpiredKey gives the refusal of an expired access key its own type. It applies to the result of the
+// whole request, because the key may expire after its signature was verified.
+func (r *request) distinguishExpiredKey(e *apiError) *apiError {
+	if e.Type != unrecognizedClient {
+		return e
+	}
+	if signature, err := sigv4.Parse(r.http, time.Now()); err == nil && r.node.IsAccessKeyExpired(signature.KeyID) {
+		return errorf(expiredToken, "%s", e.Message)
+	}
+	return e
+}
+
 func (r *request) rejectSignature(cause error) error {
 	r.node.RecordBadSignature(r.http.Context(), cause)
 	switch {

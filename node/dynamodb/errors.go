@@ -23,6 +23,7 @@ const (
 	validationError   errorType = "com.amazon.coral.validate#ValidationException"
 
 	accessDenied        = commonNamespace + "AccessDeniedException"
+	expiredToken        = commonNamespace + "ExpiredTokenException"
 	incompleteSignature = commonNamespace + "IncompleteSignatureException"
 	invalidSignature    = commonNamespace + "InvalidSignatureException"
 	missingCredentials  = commonNamespace + "MissingAuthenticationTokenException"

@@ -151,7 +151,7 @@ func stsRefusal(err error) *stsError {
 	switch s, isFromGate := status.FromError(err); {
 	case isFromGate:
 		return stsErrorf(http.StatusForbidden, "AccessDenied", "%s", s.Message())
-	case errors.Is(err, auth.ErrNoGrant), errors.Is(err, auth.ErrPasswordConflict):
+	case errors.Is(err, auth.ErrNoGrant):
 		return stsErrorf(http.StatusForbidden, "AccessDenied", "%v", err)
 	case errors.Is(err, auth.ErrNoKeys), errors.Is(err, oidc.ErrNoKeys):
 		return stsErrorf(http.StatusServiceUnavailable, "ServiceUnavailable", "%v", err)

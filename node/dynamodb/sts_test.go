@@ -197,6 +197,31 @@ func TestRevokingAUserEndsTokensAndAccessKeys(t *testing.T) {
 	})
 }
 
+func TestNewGrantRevivesOnlyExchangedKeys(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c, ctx := startTokenCluster(t, 3), t.Context()
+		token := c.Token(c.key, time.Hour, nil)
+		time.Sleep(2 * time.Second)
+		exchanged, _ := c.exchange(token, "")
+		var revoked stsResponse
+		must(0, xml.Unmarshal([]byte(c.callSTS(token, "").body), &revoked))
+		must(c.admin.RevokeToken(ctx, revoked.AccessKeyID))
+		created := must(c.admin.CreateToken(ctx, issuer.User, time.Hour, client.AsAccessKey()))
+		withCreated := c.withAccessKey(created.AccessKeyID, created.SecretAccessKey())
+		withCreated.do("ListTables", "").wantOK()
+
+		must(0, c.admin.RevokeRights(ctx, []client.Grant{{To: issuer.User}}))
+		exchanged.do("ListTables", "").wantError(unrecognizedClient)
+		must(0, c.admin.GrantRights(ctx, userGrants()))
+		time.Sleep(2 * time.Second)
+		for i := range 3 {
+			exchanged.onNode(i).do("ListTables", "").wantOK()
+			withCreated.onNode(i).do("ListTables", "").wantError(unrecognizedClient)
+			c.withAccessKey(revoked.AccessKeyID, revoked.SecretAccessKey).onNode(i).do("ListTables", "").wantError(unrecognizedClient)
+		}
+	})
+}
+
 func TestTokenYieldsNothingThatOutlivesIt(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
 		c, ctx := startTokenCluster(t, 1), t.Context()
@@ -225,7 +250,7 @@ func TestTokenYieldsNothingThatOutlivesIt(t *testing.T) {
 				time.Sleep(test.want - 2*time.Second)
 				withKey.do("ListTables", "").wantOK()
 				time.Sleep(2 * time.Second)
-				withKey.do("ListTables", "").wantError(unrecognizedClient)
+				withKey.do("ListTables", "").wantError(expiredToken)
 			}
 		}
 		for parameters, want := range map[string]string{

@@ -79,6 +79,12 @@ func (m *Manager) LookUpAccessKey(id string, now time.Time) (AccessKey, error) {
 	return t.keys.accessKey(id, t.payload), nil
 }
 
+// IsAccessKeyExpired reports whether id belongs to an access key of this cluster that has expired.
+func (m *Manager) IsAccessKeyExpired(id string, now time.Time) bool {
+	t, err := m.current.Load().parseAccessKeyID(id, now)
+	return err == nil && t.isExpired(now)
+}
+
 // parseAccessKeyID verifies the tag of an access key ID and decodes its claims.
 func (p *accessListView) parseAccessKeyID(id string, now time.Time) (*parsedToken, error) {
 	encoded, ok := strings.CutPrefix(id, accessKeyIDPrefix)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/security/keyring"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 // mustAccessKey returns an access key that is valid for an hour from noon.
@@ -102,4 +103,17 @@ func TestAccessKeysEndWithTheirTokens(t *testing.T) {
 			t.Errorf("%s: got %v, want valid=%v", event, err, valid)
 		}
 	}
+}
+
+// Each revocation of a user removes the password, so concurrent ones leave a password conflict.
+func TestExchangeWorksAfterConcurrentRevocations(t *testing.T) {
+	var clock causal.HLC
+	a, b := newManagerWithKey(t, 1, &clock), newManager(t, 2, &clock, nil)
+	a.mustGrantOrRevoke(t, true, &pb.Grant{To: "oidc.app"})
+	b.mustGrantOrRevoke(t, true, &pb.Grant{To: "oidc.app"})
+	noError(t, a.Merge(b.EncodedDocument()))
+	a.mustGrantOrRevoke(t, false, &pb.Grant{To: "oidc.app", Right: pb.Right_RIGHT_VIEW})
+	token, err := a.NewTokenNeedingGrant("oidc.app", noon, time.Hour)
+	noError(t, err)
+	a.wantTokenUser(t, "after the new grant", token.Text.Reveal(), noon, "oidc.app")
 }

@@ -99,7 +99,8 @@ func (m *Manager) NewToken(user, issuer string, now time.Time, ttl time.Duration
 	return p.issueToken(claims, now, ttl)
 }
 
-// NewTokenNeedingGrant issues a token that is valid only while its user has a grant or a role.
+// NewTokenNeedingGrant issues a token that is valid only while its user has a grant or a role. The user's password
+// has no effect on it.
 func (m *Manager) NewTokenNeedingGrant(user string, now time.Time, ttl time.Duration) (Token, error) {
 	p := m.current.Load()
 	claims := p.newClaims(user)
@@ -146,7 +147,7 @@ func (p *accessListView) issueToken(claims *peerpb.TokenClaims, now time.Time, t
 		return Token{}, ErrInvalidTokenTTL
 	case len(p.tokenKeys) == 0:
 		return Token{}, ErrNoKeys
-	case p.doc.passwords[user].hasConflict():
+	case p.doc.passwords[user].hasConflict() && !claims.GetNeedsGrant():
 		return Token{}, fmt.Errorf("user %s: %w", user, ErrPasswordConflict)
 	}
 	keyIndex := 0 // a cluster's first key is used without waiting for propagation
@@ -189,6 +190,10 @@ type parsedToken struct {
 func (t *parsedToken) id() string {
 	sum := sha256.Sum256(t.payload)
 	return tokenID{t.claims.GetExpiresMs(), [8]byte(sum[:8]), t.claims.GetUser()}.String()
+}
+
+func (t *parsedToken) isExpired(now time.Time) bool {
+	return !now.Before(time.UnixMilli(t.claims.GetExpiresMs()))
 }
 
 // parseToken verifies a token's MAC and decodes its claims.
@@ -246,17 +251,17 @@ func (m *Manager) VerifyToken(text string, now time.Time) (user string, err erro
 
 // checkValid returns an error if a token has expired or was invalidated.
 func (p *accessListView) checkValid(t *parsedToken, now time.Time) error {
-	password := p.doc.passwords[t.claims.GetUser()]
-	switch expires := time.UnixMilli(t.claims.GetExpiresMs()); {
-	case !now.Before(expires):
-		return fmt.Errorf("the token expired at %s", expires.UTC().Format(time.RFC3339))
-	case password.invalidates(t.claims.GetKnownHlc(), t.claims.GetImportedPassword()):
-		return errTokenRevoked
-	}
-	if t.claims.GetNeedsGrant() {
-		if err := p.permissions.CheckHasGrant(t.claims.GetUser()); err != nil {
+	switch user := t.claims.GetUser(); {
+	case t.isExpired(now):
+		return fmt.Errorf("the token expired at %s", time.UnixMilli(t.claims.GetExpiresMs()).UTC().Format(time.RFC3339))
+	case t.claims.GetNeedsGrant():
+		// The token stands for a JWT, which a new grant revives. If it stayed invalid, an AWS SDK would fail until
+		// the key's expiry, because a refusal does not make it repeat the exchange.
+		if err := p.permissions.CheckHasGrant(user); err != nil {
 			return err
 		}
+	case p.doc.passwords[user].invalidates(t.claims.GetKnownHlc(), t.claims.GetImportedPassword()):
+		return errTokenRevoked
 	}
 	if err := p.checkIssuers(t); err != nil {
 		return err
