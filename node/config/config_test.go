@@ -81,7 +81,7 @@ func TestEverySettingInEverySource(t *testing.T) {
 		"transfer-min-rate": "10MiB",
 		"scrub-rate":        "1MiB", "scrub-interval": "5h0m0s", "lag-warn": "5m0s", "lag-alarm": "6m0s",
 		"archive": "s3://vault/c?endpoint=https://h3:9", "archive-key": "/key",
-		"oidc-issuers": "https://a,https://b", "oidc-audience": "db", "oidc-keys": "/jwks",
+		"oidc-issuers": "https://a,b=https://b", "oidc-audience": "db", "oidc-keys": "/jwks",
 		"host": "h9", "data-key": "/data.key", "previous-data-key": "/old.key",
 		"archive-credentials": "/credentials", "archive-interval": "5s",
 		"archive-credentials-source": "static", "archive-ca": "/ca",

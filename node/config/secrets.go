@@ -14,6 +14,13 @@ func WithoutSecrets(c Config) map[string]string {
 	for _, pair := range c.Text() {
 		out[cmp.Or(jsonKeys[pair[0]], pair[0])] = withoutPassword(pair[1])
 	}
+	// The list is not one URL.
+	var issuers []string
+	for _, entry := range c.OIDCIssuers {
+		_, address, _ := cutIssuerLabel(entry)
+		issuers = append(issuers, strings.TrimSuffix(entry, address)+withoutPassword(address))
+	}
+	out["oidc-issuers"] = formatList(issuers)
 	return out
 }
 

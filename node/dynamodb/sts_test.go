@@ -207,7 +207,7 @@ func TestNewGrantRevivesOnlyExchangedKeys(t *testing.T) {
 		must(0, xml.Unmarshal([]byte(c.callSTS(token, "").body), &revoked))
 		must(c.admin.RevokeToken(ctx, revoked.AccessKeyID))
 		created := must(c.admin.CreateToken(ctx, issuer.User, time.Hour, client.AsAccessKey()))
-		withCreated := c.withAccessKey(created.AccessKeyID, created.SecretAccessKey())
+		withCreated := c.withAccessKey(created.AccessKey())
 		withCreated.do("ListTables", "").wantOK()
 
 		must(0, c.admin.RevokeRights(ctx, []client.Grant{{To: issuer.User}}))
@@ -218,6 +218,35 @@ func TestNewGrantRevivesOnlyExchangedKeys(t *testing.T) {
 			exchanged.onNode(i).do("ListTables", "").wantOK()
 			withCreated.onNode(i).do("ListTables", "").wantError(unrecognizedClient)
 			c.withAccessKey(revoked.AccessKeyID, revoked.SecretAccessKey).onNode(i).do("ListTables", "").wantError(unrecognizedClient)
+		}
+	})
+}
+
+func TestSubjectsOfCommonIssuers(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c, ctx := startTokenCluster(t, 1), t.Context()
+		for subject, user := range map[string]string{
+			"repo:acme/shop:environment:EU West":   "oidc.repo:acme/shop:environment:EU%20West",
+			"auth0|5f7c8ec7":                       "'oidc.auth0|5f7c8ec7'",
+			"Ab3dEf6h@clients":                     "oidc.Ab3dEf6h@clients",
+			"spiffe://" + strings.Repeat("a", 498): "oidc.spiffe://" + strings.Repeat("a", 498),
+		} {
+			token := c.Token(c.key, time.Hour, issuer.Claims{"sub": subject})
+			if got := c.listBuckets(token, c.transport.TLSClientConfig)[0]; !strings.Contains(got, "starling user grant "+user) {
+				t.Errorf("without a grant, %s gets %q", subject, got)
+			}
+			user = strings.Trim(user, "'")
+			must(0, c.admin.GrantRights(ctx, []client.Grant{{To: user, Right: client.PermissionWrite, Bucket: "default"}}))
+			must(c.admin.SetUserQuota(ctx, user, client.UserQuotaChange{RequestsPerSecond: 1000}))
+			must(c.clientWith(func() string { return token }).Put(ctx, "default", client.NewKey("k", ""), []byte("v")))
+			var key stsResponse
+			must(0, xml.Unmarshal([]byte(c.callSTS(token, "").body), &key))
+			withKey := c.withAccessKey(key.AccessKeyID, key.SecretAccessKey)
+			withKey.do("ListTables", "").wantOK()
+			must(c.admin.RevokeToken(ctx, key.AccessKeyID))
+			withKey.do("ListTables", "").wantError(unrecognizedClient)
+			must(0, c.admin.RevokeRights(ctx, []client.Grant{{To: user}}))
+			c.wantRefusedEverywhere(token, "has no grant or role")
 		}
 	})
 }
@@ -292,7 +321,7 @@ func TestTokenUserIsAnOrdinaryUser(t *testing.T) {
 		must(0, os.Remove(c.keysFile))
 		time.Sleep(3 * time.Second)
 		if findings := must(doctor.RunChecks(ctx, c.admin)); !slices.ContainsFunc(findings, func(f doctor.Finding) bool {
-			return f.State == doctor.StateWarn && strings.Contains(f.Message, "n1 cannot refresh the keys for signed tokens: --oidc-keys")
+			return f.State == doctor.StateWarn && strings.Contains(f.Message, "n1 cannot load all keys for signed tokens: --oidc-keys")
 		}) {
 			t.Errorf("doctor does not report the missing file: %+v", findings)
 		}

@@ -23,7 +23,7 @@ func OpenIssuers(a *Access) (*Issuers, error) {
 		return nil, nil
 	}
 	verifier, err := oidc.New(oidc.Options{
-		Issuers: c.OIDCIssuers, Audience: c.TokenAudience(), KeysFile: c.OIDCKeys,
+		Issuers: c.TokenIssuers(), Audience: c.TokenAudience(), KeysFile: c.OIDCKeys,
 		Store: a.opts.Store, Now: a.opts.Now, Log: a.opts.Log,
 	})
 	if err != nil {

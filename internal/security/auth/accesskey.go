@@ -15,7 +15,7 @@ import (
 const (
 	accessKeyIDPrefix = "SLK1"
 	// maxAccessKeyIDLen exceeds the length of any valid access key ID, in bytes.
-	maxAccessKeyIDLen = 640
+	maxAccessKeyIDLen = 1280
 	// accessKeyTagBytes is the length of the tag, a truncated MAC at the end of an access key ID.
 	// The tag shows which of the cluster's shared keys signed the ID, and lets a node reject a
 	// made-up ID early. Knowing the tag grants no access.

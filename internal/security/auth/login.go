@@ -106,7 +106,7 @@ func NewAuthenticator(m *Manager, processors int, now func() time.Time, random i
 // Login verifies a user's password and returns a token. addr is the client's address. Errors
 // include ErrInvalidCredentials, ErrTooManyLogins, ErrNoKeys and *BackoffError.
 func (l *Authenticator) Login(ctx context.Context, user, addr string, password secret.Text) (Token, error) {
-	if identity.ValidateUserName(user) != nil || len(password.Reveal()) > maxPasswordLen {
+	if identity.ValidateAnyUserName(user) != nil || len(password.Reveal()) > maxPasswordLen {
 		return Token{}, ErrInvalidCredentials // cannot be valid, so failing fast leaks nothing
 	}
 	src := newLoginSource(user, addr)

@@ -222,7 +222,12 @@ func (m *Manager) GrantOrRevoke(grants []*pb.Grant, revoke bool) error {
 
 // validate returns an error if g is not a well-formed grant or revocation.
 func (g grant) validate(revoke bool) error {
-	if err := identity.ValidateUserName(strings.TrimPrefix(g.grantee, rolePrefix)); err != nil {
+	name, isRole := strings.CutPrefix(g.grantee, rolePrefix)
+	validateName := identity.ValidateAnyUserName
+	if isRole {
+		validateName = identity.ValidateUserName
+	}
+	if err := validateName(name); err != nil {
 		return err
 	}
 	bucketScoped := g.permission >= pb.Right_RIGHT_READ && g.permission <= pb.Right_RIGHT_MANAGE

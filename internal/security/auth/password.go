@@ -27,7 +27,7 @@ var ErrPasswordLength = fmt.Errorf("the password must be %d to %d bytes long", m
 var ErrInvalidUserName = errors.New("invalid user name")
 
 func validateUserName(name string) error {
-	if err := identity.ValidateUserName(name); err != nil {
+	if err := identity.ValidateAnyUserName(name); err != nil {
 		return fmt.Errorf("%w: %w", ErrInvalidUserName, err)
 	}
 	return nil

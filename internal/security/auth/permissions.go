@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/starling-db/starling/internal/encoding/shellquote"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -82,7 +83,8 @@ var ErrNoGrant = errors.New("has no grant or role")
 // CheckHasGrant returns an error unless user has a grant or a role.
 func (r *Permissions) CheckHasGrant(user string) error {
 	if _, ok := r.grantsByUser[user]; !ok {
-		return fmt.Errorf("user %s %w; an administrator can run starling user grant %[1]s", user, ErrNoGrant)
+		return fmt.Errorf("user %s %w; an administrator can run starling user grant %s",
+			user, ErrNoGrant, shellquote.Word(user))
 	}
 	return nil
 }

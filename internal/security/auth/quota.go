@@ -86,7 +86,7 @@ func (m *Manager) ListQuotas() []*pb.UserQuota {
 
 // ValidateQuota returns an error that matches ErrInvalidQuota unless req is well formed.
 func ValidateQuota(req *pb.SetUserQuotaRequest) error {
-	if err := identity.ValidateUserName(req.GetUser()); err != nil {
+	if err := identity.ValidateAnyUserName(req.GetUser()); err != nil {
 		return fmt.Errorf("%w: %w", ErrInvalidQuota, err)
 	}
 	switch {

@@ -22,7 +22,7 @@ const (
 	// exceeds the clock offset that nodes tolerate.
 	revocationRetention = time.Hour
 	// maxTokenAncestors limits the number of ancestors that a token lists, so that the token fits
-	// in maxTokenLen. If a caller authenticates with token A to create token B, then A and all of
+	// in maxChildTokenLen. If a caller authenticates with token A to create token B, then A and all of
 	// A's ancestors are ancestors of B.
 	maxTokenAncestors = 16
 )
@@ -162,7 +162,7 @@ func (d *Document) hasCapacityToRevoke(user string, byAdmin bool) bool {
 	}
 	own := 0
 	for _, id := range d.revokedTokens {
-		if strings.HasSuffix(id, "@"+user) {
+		if _, owner, _ := strings.Cut(id, "@"); owner == user {
 			own++
 		}
 	}

@@ -22,8 +22,9 @@ import (
 const (
 	// TokenPrefix starts every token, so that people and secret scanners can recognize tokens.
 	TokenPrefix = "slt1_"
-	// maxTokenLen is the maximum length of a token, in bytes.
-	maxTokenLen = 512
+	// maxTokenLen is the maximum length of a token, in bytes. Only the long name of a subject's user takes a token
+	// beyond maxChildTokenLen, the limit for tokens that are created with another token. Release 0.8 accepts no more.
+	maxTokenLen, maxChildTokenLen = 1024, 512
 	// tokenKeyGracePeriod is how long a token remains valid after a key rotation has replaced the
 	// shared key that signed it.
 	tokenKeyGracePeriod = 5 * time.Minute
@@ -164,7 +165,7 @@ func (p *accessListView) issueToken(claims *peerpb.TokenClaims, now time.Time, t
 	}
 	t := parsedToken{claims, payload, p.tokenKeys[keyIndex]}
 	text := t.keys.signToken(payload)
-	if len(text.Reveal()) > maxTokenLen {
+	if len(claims.GetAncestors()) > 0 && len(text.Reveal()) > maxChildTokenLen {
 		return Token{}, ErrTokenChainTooLong
 	}
 	return Token{text, time.UnixMilli(claims.GetExpiresMs()), t.id()}, nil

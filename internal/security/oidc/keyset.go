@@ -1,13 +1,12 @@
 package oidc
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rsa"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 
 	"github.com/go-jose/go-jose/v4"
 
@@ -24,9 +23,21 @@ const (
 // keySet is a JSON Web Key Set (JWKS).
 type keySet struct {
 	// issuer is not a standard member. It lets the file of --oidc-keys name the issuer of its keys.
-	issuer string
-	keys   []jose.JSONWebKey
-	text   []byte
+	issuer  string
+	keys    []jose.JSONWebKey
+	skipped []skippedKey // at most maxKeys
+	text    []byte
+}
+
+// skippedKey is a published key that cannot verify tokens.
+type skippedKey struct {
+	id, reason string
+	// isDefective is false for a key with another purpose or algorithm.
+	isDefective bool
+}
+
+func (k skippedKey) String() string {
+	return fmt.Sprintf("the key %.64q was skipped, because %.200s", k.id, k.reason)
 }
 
 // parseKeySet skips the keys that cannot verify our algorithms, because issuers publish keys for other purposes too.
@@ -45,9 +56,10 @@ func parseKeySet(raw []byte) (keySet, error) {
 	}
 	set := keySet{issuer: doc.Issuer, text: text}
 	for _, raw := range doc.Keys {
-		var key jose.JSONWebKey
-		if key.UnmarshalJSON(raw) == nil && isUsable(key) {
+		if key, skipped := parseKey(raw); skipped == nil {
 			set.keys = append(set.keys, key)
+		} else if len(set.skipped) < maxKeys {
+			set.skipped = append(set.skipped, *skipped)
 		}
 	}
 	if len(set.keys) > maxKeys {
@@ -56,17 +68,54 @@ func parseKeySet(raw []byte) (keySet, error) {
 	return set, nil
 }
 
-func isUsable(key jose.JSONWebKey) bool {
-	allows := func(algorithm jose.SignatureAlgorithm) bool {
-		return (key.Use == "" || key.Use == "sig") && (key.Algorithm == "" || key.Algorithm == string(algorithm))
+// parseKey returns a key that verifies RS256 or ES256, or the reason why raw is none.
+func parseKey(raw []byte) (key jose.JSONWebKey, _ *skippedKey) {
+	var members map[string]any
+	_ = json.Unmarshal(raw, &members) // anything but an object has no members, and so no type
+	text := func(name string) string {
+		value, _ := members[name].(string)
+		return value
 	}
-	switch public := key.Key.(type) {
-	case *rsa.PublicKey:
-		return allows(jose.RS256) && public.N.BitLen() >= minRSABits
-	case *ecdsa.PublicKey:
-		return allows(jose.ES256) && public.Curve == elliptic.P256()
+	skip := func(isDefective bool, format string, args ...any) (jose.JSONWebKey, *skippedKey) {
+		return jose.JSONWebKey{}, &skippedKey{text("kid"), fmt.Sprintf(format, args...), isDefective}
 	}
-	return false
+	// go-jose rejects a key for a fault in any member, such as a certificate with a negative serial number, so it
+	// gets only the members that we use.
+	algorithm, used := "RS256", map[string]string{"kty": text("kty"), "kid": text("kid"), "n": text("n"), "e": text("e")}
+	if text("kty") == "EC" && text("crv") == "P-256" {
+		algorithm, used = "ES256", map[string]string{"kty": "EC", "kid": text("kid"), "crv": "P-256", "x": text("x"), "y": text("y")}
+	}
+	switch {
+	case text("use") != "" && text("use") != "sig":
+		return skip(false, "its use is %q", text("use"))
+	case algorithm == "RS256" && text("kty") != "RSA", text("alg") != "" && text("alg") != algorithm:
+		return skip(false, "it is not for RS256 or ES256")
+	case text("d") != "":
+		return skip(true, "it includes its private part")
+	}
+	raw, _ = json.Marshal(used) // never fails
+	if err := key.UnmarshalJSON(raw); err != nil {
+		return skip(true, "it is malformed: %v", err)
+	}
+	if public, ok := key.Key.(*rsa.PublicKey); ok && public.N.BitLen() < minRSABits {
+		return skip(true, "it has %d bits (minimum %d)", public.N.BitLen(), minRSABits)
+	}
+	return key, nil
+}
+
+func (s keySet) checkNotEmpty() error {
+	if len(s.keys) == 0 {
+		return fmt.Errorf("there is no public key for RS256 (with at least %d bits) or ES256", minRSABits)
+	}
+	return nil
+}
+
+// log reports that the set has taken effect.
+func (s keySet) log(log *slog.Logger, issuer string) {
+	log.Info("loaded the keys that verify signed tokens", "issuer", issuer, "keys", len(s.keys))
+	for _, key := range s.skipped {
+		log.Info("a key cannot verify signed tokens", "issuer", issuer, "reason", key.String())
+	}
 }
 
 func readDocument(r io.Reader) ([]byte, error) {

@@ -1,13 +1,10 @@
 package oidc
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -103,63 +100,4 @@ func (v *Verifier) newIssuerSource(issuer string) *source {
 			return nil
 		},
 	}
-}
-
-func (v *Verifier) newFileSource() *source {
-	var current []byte
-	return &source{
-		interval: fileInterval, minInterval: fileInterval, log: v.opts.Log,
-		load: func(context.Context) error {
-			set, err := readKeyFile(v.opts.KeysFile)
-			if err == nil {
-				if !bytes.Equal(set.text, current) {
-					current = set.text
-					v.setFileKeys(set)
-				}
-				err = set.checkNotEmpty()
-			}
-			if err == nil && set.issuer == "" && len(v.opts.Issuers) == 0 {
-				err = errors.New(`the file has no member "issuer", and --oidc-issuers is empty`)
-			}
-			if err != nil {
-				return fmt.Errorf("--oidc-keys %s: %w", v.opts.KeysFile, err)
-			}
-			return nil
-		},
-	}
-}
-
-func (s keySet) checkNotEmpty() error {
-	if len(s.keys) == 0 {
-		return fmt.Errorf("there is no public key for RS256 (with at least %d bits) or ES256", minRSABits)
-	}
-	return nil
-}
-
-func readKeyFile(path string) (keySet, error) {
-	// Opening a pipe would block.
-	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
-		return keySet{}, errors.New("not a regular file")
-	}
-	f, err := os.Open(path)
-	if err != nil {
-		return keySet{}, err
-	}
-	defer func() { _ = f.Close() }() // the file was only read
-	text, err := readDocument(f)
-	if err != nil {
-		return keySet{}, err
-	}
-	return parseKeySet(text)
-}
-
-func (v *Verifier) setFileKeys(set keySet) {
-	keysByIssuer := map[string]keySet{}
-	for _, issuer := range slices.Concat(v.opts.Issuers, []string{set.issuer}) {
-		if issuer != "" {
-			keysByIssuer[issuer] = set
-		}
-	}
-	v.trust.Store(&trust{keysByIssuer: keysByIssuer})
-	v.opts.Log.Info("loaded the keys that verify signed tokens", "file", v.opts.KeysFile, "keys", len(set.keys))
 }

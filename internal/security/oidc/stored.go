@@ -38,7 +38,7 @@ func (v *Verifier) loadStoredKeys() (map[string]keySet, error) {
 		}
 	}
 	keysByIssuer := map[string]keySet{}
-	for _, issuer := range v.opts.Issuers {
+	for issuer := range v.opts.Issuers {
 		keysByIssuer[issuer], _ = parseKeySet(stored.Sets[issuer])
 	}
 	return keysByIssuer, nil
@@ -54,7 +54,7 @@ func (v *Verifier) setIssuerKeys(issuer string, set keySet) error {
 		keysByIssuer = maps.Clone(keysByIssuer)
 		keysByIssuer[issuer] = set
 		v.trust.Store(&trust{keysByIssuer: keysByIssuer})
-		v.opts.Log.Info("loaded the keys that verify signed tokens", "issuer", issuer, "keys", len(set.keys))
+		set.log(v.opts.Log, issuer)
 	}
 	stored := storedKeys{Version: storedVersion, Sets: map[string][]byte{}}
 	for name, set := range keysByIssuer {

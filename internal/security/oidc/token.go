@@ -40,7 +40,7 @@ var (
 
 // Identity is what a verified token says about its bearer.
 type Identity struct {
-	// User starts with "k8s." or "oidc.", so it cannot be admin or a role.
+	// User starts with "k8s" or "oidc", so it cannot be admin or a role.
 	User    string
 	Expires time.Time
 
@@ -83,8 +83,9 @@ func IsJWT(text string) bool {
 	return err == nil
 }
 
-// verify checks a token's signature with keys, and returns its identity. It checks neither the addressee nor the time.
-func verify(text string, keys []jose.JSONWebKey) (Identity, error) {
+// verify checks a token's signature with the keys of the issuer that has the given label, and returns its identity.
+// It checks neither the addressee nor the time.
+func verify(text string, set keySet, label string) (Identity, error) {
 	if len(text) > maxTokenBytes {
 		return Identity{}, fmt.Errorf("the token is too large: %d bytes (maximum %d)", len(text), maxTokenBytes)
 	}
@@ -95,18 +96,23 @@ func verify(text string, keys []jose.JSONWebKey) (Identity, error) {
 		return Identity{}, errors.New("the token's header or signature is malformed")
 	}
 	keyID := signed.Signatures[0].Header.KeyID
-	for _, key := range keys {
+	for _, key := range set.keys {
 		if keyID != "" && key.KeyID != "" && key.KeyID != keyID {
 			continue
 		}
 		if payload, err := signed.Verify(key.Key); err == nil {
-			return readIdentity(payload)
+			return readIdentity(payload, label)
+		}
+	}
+	for _, key := range set.skipped {
+		if key.id == keyID {
+			return Identity{}, fmt.Errorf("%w; %s", errUnknownKey, key)
 		}
 	}
 	return Identity{}, errUnknownKey
 }
 
-func readIdentity(payload []byte) (Identity, error) {
+func readIdentity(payload []byte, label string) (Identity, error) {
 	var claims jwt.Claims
 	if json.Unmarshal(payload, &claims) != nil {
 		return Identity{}, errors.New("a standard claim of the token has the wrong type")
@@ -114,25 +120,6 @@ func readIdentity(payload []byte) (Identity, error) {
 	if claims.Expiry == nil {
 		return Identity{}, errors.New("the token has no expiration time")
 	}
-	user, err := userName(claims.Subject)
+	user, err := identity.SubjectUser(label, claims.Subject)
 	return Identity{User: user, Expires: claims.Expiry.Time(), notBefore: claims.NotBefore.Time()}, err
-}
-
-// userName maps a subject to a user. It never shortens or rewrites a subject, so no two subjects share a user.
-func userName(subject string) (string, error) {
-	user := "oidc." + subject
-	if account, ok := strings.CutPrefix(subject, "system:serviceaccount:"); ok {
-		// Kubernetes allows no dot in a namespace. With one, a.b:c would be the same user as a:b.c.
-		if namespace, name, ok := strings.Cut(account, ":"); ok && !strings.Contains(namespace, ".") {
-			user = "k8s." + namespace + "." + name
-		}
-	}
-	if len(user) > identity.MaxNameLen {
-		return "", fmt.Errorf("the token's subject %.128q gives a user name of %d characters (maximum %d)",
-			subject, len(user), identity.MaxNameLen)
-	}
-	if err := identity.ValidateUserName(user); err != nil {
-		return "", fmt.Errorf("the token's subject gives no valid user: the %w", err)
-	}
-	return user, nil
 }

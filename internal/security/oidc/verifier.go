@@ -19,11 +19,12 @@ const maxCachedTokens = 10_000
 
 // Options configure a Verifier.
 type Options struct {
-	// Issuers lists the HTTPS URLs of the trusted issuers. It may be empty if KeysFile names the issuer.
-	Issuers []string
+	// Issuers maps the HTTPS URL of each trusted issuer to the label in its users' names. The labels must differ, and
+	// one may be empty. The map may be empty if KeysFile names the only issuer.
+	Issuers map[string]string
 	// Audience is the value that a token's "aud" claim must contain.
 	Audience string
-	// KeysFile, if set, is a JWKS file that has the keys of all issuers. Nothing is fetched then.
+	// KeysFile, if set, is a file with a JWKS, or with an array of one for each issuer. Nothing is fetched then.
 	KeysFile string
 	// Store keeps the fetched keys, so that a node can restart while an issuer is down.
 	Store Store
@@ -80,11 +81,19 @@ func (v *Verifier) Run(ctx context.Context) {
 	wg.Wait()
 }
 
-// Problems describes each source of keys whose latest refresh failed or gave no usable key.
+// Problems describes each source of keys whose latest refresh failed or gave no usable key, and each issuer with
+// a defective signing key.
 func (v *Verifier) Problems() (problems []string) {
 	for _, s := range v.sources {
 		if problem := s.problem.Load(); problem != nil {
 			problems = append(problems, *problem)
+		}
+	}
+	keysByIssuer := v.trust.Load().keysByIssuer
+	for _, issuer := range slices.Sorted(maps.Keys(keysByIssuer)) {
+		skipped := keysByIssuer[issuer].skipped
+		if i := slices.IndexFunc(skipped, func(k skippedKey) bool { return k.isDefective }); i >= 0 {
+			problems = append(problems, fmt.Sprintf("issuer %s: %s", issuer, skipped[i]))
 		}
 	}
 	return problems
@@ -104,7 +113,7 @@ func (v *Verifier) Verify(ctx context.Context, text string) (Identity, error) {
 	if err != nil {
 		return Identity{}, err
 	}
-	id, err = verify(text, t.keysByIssuer[issuer].keys)
+	id, err = verify(text, t.keysByIssuer[issuer], v.opts.Issuers[issuer])
 	if errors.Is(err, errUnknownKey) {
 		for _, s := range v.sources {
 			if s.issuer == issuer {
@@ -113,7 +122,7 @@ func (v *Verifier) Verify(ctx context.Context, text string) (Identity, error) {
 		}
 		if latest := v.trust.Load(); latest != t {
 			t = latest
-			id, err = verify(text, t.keysByIssuer[issuer].keys)
+			id, err = verify(text, t.keysByIssuer[issuer], v.opts.Issuers[issuer])
 		}
 		if t.keysByIssuer[issuer].text == nil {
 			return Identity{}, ErrNoKeys

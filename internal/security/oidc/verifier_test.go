@@ -52,7 +52,7 @@ func inFakeTime(t *testing.T, test func(*fixture)) {
 		f := &fixture{T: t, Issuer: &issuer.Issuer{URL: "https://issuer.test", Audience: "starling://shop"}, key: issuer.NewKey(), stop: func() {}}
 		f.Publish(f.key)
 		f.opts = Options{
-			Issuers: []string{f.URL}, Audience: f.Audience, Store: new(memoryStore), Transport: f.Issuer,
+			Issuers: map[string]string{f.URL: ""}, Audience: f.Audience, Store: new(memoryStore), Transport: f.Issuer,
 			Now: time.Now, Log: slog.New(slog.DiscardHandler),
 		}
 		defer func() { f.stop() }()
@@ -77,6 +77,12 @@ func (f *fixture) start() {
 func (f *fixture) sleep(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
+}
+
+func (f *fixture) writeKeys(path, text string) {
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		f.Fatal(err)
+	}
 }
 
 func (f *fixture) tokenOf(key issuer.Key) string { return f.Token(key, 48*time.Hour, nil) }
@@ -117,16 +123,104 @@ func TestRefusals(t *testing.T) {
 	})
 }
 
-func TestUserNames(t *testing.T) {
-	for subject, want := range map[string]string{
-		"system:serviceaccount:a:b.c": "k8s.a.b.c", "admin": "oidc.admin", "k8s.a.b": "oidc.k8s.a.b",
-		"system:serviceaccount:a.b:c": "", "system:serviceaccount:a:b:c": "", "system:serviceaccount::b": "",
-		"system:serviceaccount:a": "", "system:node:a": "", "": "", "@role": "", "a b": "", ".a": "",
-		strings.Repeat("a", 59): "oidc." + strings.Repeat("a", 59), strings.Repeat("a", 60): "",
-	} {
-		if got, err := userName(subject); got != want || (err == nil) != (want != "") {
-			t.Errorf("userName(%q) = %q, %v; want %q", subject, got, err, want)
+// Both issuers have the subject of the fixture's token.
+func TestIssuersHaveSeparateUsers(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "jwks.json")
+	for _, keysFile := range []string{"", path} {
+		inFakeTime(t, func(f *fixture) {
+			other, otherKey := &issuer.Issuer{URL: "https://other.test", Audience: f.Audience}, issuer.NewKey()
+			other.Publish(otherKey)
+			f.opts.Issuers[other.URL], f.opts.KeysFile = "eu", keysFile
+			f.opts.Transport = transportFunc(func(r *http.Request) (*http.Response, error) {
+				if r.URL.Host == "other.test" {
+					return other.RoundTrip(r)
+				}
+				return f.RoundTrip(r)
+			})
+			f.writeKeys(path, "["+string(f.KeySet())+","+string(other.KeySet())+"]")
+			f.start()
+			f.wantProblem("")
+			f.want("the issuer without a label", f.tokenOf(f.key), nil)
+			if id, err := f.verifier.Verify(f.Context(), other.Token(otherKey, time.Hour, nil)); id.User != "k8s-eu.shop.carts" {
+				f.Errorf("the issuer with a label: got the user %q and the error %v", id.User, err)
+			}
+			f.want("the other issuer's key", f.tokenOf(otherKey), errUnknownKey)
+		})
+	}
+}
+
+func TestKeySetInAFileServesOneIssuer(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "jwks.json")
+	inFakeTime(t, func(f *fixture) {
+		const other = "https://other.test"
+		named, token := string(f.KeySet()), f.Token(f.key, time.Hour, issuer.Claims{"iss": other})
+		for _, test := range []struct {
+			issuers       map[string]string
+			file, problem string
+			want          error
+		}{
+			{map[string]string{f.URL: "a", other: ""}, named, "issuer https://other.test: there is no public key", ErrNoKeys},
+			{map[string]string{f.URL: "a", other: ""}, strings.Replace(named, "issuer", "comment", 1), "must be an array", ErrNoKeys},
+			{map[string]string{other: ""}, named, "is not in --oidc-issuers", ErrNoKeys},
+			{map[string]string{f.URL: ""}, "[" + named + "," + named + "]", "has two key sets", ErrForeign},
+			{nil, "[" + named + "," + strings.Replace(named, f.URL, other, 1) + "]", "--oidc-issuers is empty", ErrForeign},
+		} {
+			f.opts.Issuers, f.opts.KeysFile = test.issuers, path
+			f.writeKeys(path, test.file)
+			f.start()
+			f.wantProblem(test.problem)
+			f.want(test.problem, token, test.want)
 		}
+	})
+}
+
+func TestUnusedMembersOfAKeyAreIgnored(t *testing.T) {
+	path, rsaKey := filepath.Join(t.TempDir(), "jwks.json"), issuer.NewRSAKey(2048)
+	inFakeTime(t, func(f *fixture) {
+		f.opts.KeysFile = path
+		f.Publish(f.key, rsaKey)
+		for _, member := range []string{`"x5c":["AAAA"]`, `"x5c":"?"`, `"x5t":"AAAA"`, `"x5t#S256":"?"`, `"x5u":"%"`, `"k":7`, `"d":null`} {
+			f.writeKeys(path, strings.ReplaceAll(string(f.KeySet()), `"kty"`, member+`,"kty"`))
+			f.start()
+			f.wantProblem("")
+			f.want(member, f.tokenOf(f.key), nil)
+			f.want(member, f.tokenOf(rsaKey), nil)
+		}
+	})
+}
+
+func TestSkippedKeyIsReported(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "jwks.json")
+	for _, test := range []struct {
+		key              issuer.Key
+		old, new, reason string
+		isDefective      bool
+	}{
+		{issuer.NewRSAKey(1024), "", "", "it has 1024 bits", true},
+		{issuer.NewKey(), `"x":"`, `"x":"AAAA`, "it is malformed", true},
+		{issuer.NewKey(), `"x":`, `"d":"AAAA","x":`, "it includes its private part", true},
+		{issuer.NewKey(), `"x":`, `"use":"enc","x":`, `its use is "enc"`, false},
+		{issuer.NewKey(), "ES256", "ECDH-ES", "it is not for RS256 or ES256", false},
+	} {
+		inFakeTime(t, func(f *fixture) {
+			var log strings.Builder
+			f.opts.KeysFile, f.opts.Log = path, slog.New(slog.NewTextHandler(&log, nil))
+			f.Publish(test.key, f.key)
+			f.writeKeys(path, strings.Replace(string(f.KeySet()), test.old, test.new, 1))
+			f.start()
+			f.want("the other key", f.tokenOf(f.key), nil)
+			want := strconv.Quote(test.key.ID) + " was skipped, because " + test.reason
+			if _, err := f.verifier.Verify(f.Context(), f.tokenOf(test.key)); err == nil || !strings.Contains(err.Error(), want) {
+				f.Errorf("got %v, want %s", err, want)
+			}
+			if !strings.Contains(log.String(), test.key.ID) {
+				f.Errorf("the log lacks the key: %s", &log)
+			}
+			if !test.isDefective {
+				want = ""
+			}
+			f.wantProblem(want)
+		})
 	}
 }
 
@@ -181,7 +275,7 @@ func TestKeysOutlastOutageAndRestart(t *testing.T) {
 		f.want("a withdrawn key after a restart", f.tokenOf(f.key), errUnknownKey)
 		f.want("its successor", f.tokenOf(next), nil)
 
-		f.opts.Issuers = []string{"https://other.test"}
+		f.opts.Issuers = map[string]string{"https://other.test": ""}
 		f.start()
 		f.want("the stored key of an issuer that is no longer listed", f.tokenOf(next), ErrForeign)
 	})
@@ -189,7 +283,7 @@ func TestKeysOutlastOutageAndRestart(t *testing.T) {
 
 func TestOneIssuersKeysDoNotVerifyAnothersTokens(t *testing.T) {
 	inFakeTime(t, func(f *fixture) {
-		f.opts.Issuers = append(f.opts.Issuers, "https://other.test")
+		f.opts.Issuers["https://other.test"] = "other"
 		f.start()
 		f.want("the reachable issuer", f.tokenOf(f.key), nil)
 		f.want("the other issuer", f.Token(f.key, time.Hour, issuer.Claims{"iss": "https://other.test"}), ErrNoKeys)
@@ -266,9 +360,7 @@ func TestKeysFile(t *testing.T) {
 	path, strong, weak := filepath.Join(t.TempDir(), "jwks.json"), issuer.NewRSAKey(2048), issuer.NewRSAKey(1024)
 	inFakeTime(t, func(f *fixture) {
 		write := func(text string) {
-			if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-				f.Fatal(err)
-			}
+			f.writeKeys(path, text)
 			f.sleep(fileInterval)
 		}
 		f.opts.Issuers, f.opts.KeysFile = nil, path
@@ -297,7 +389,7 @@ func TestKeysFile(t *testing.T) {
 
 		write(strings.Replace(string(f.KeySet()), "issuer", "comment", 1))
 		f.wantProblem("--oidc-issuers is empty")
-		f.opts.Issuers = []string{f.URL}
+		f.opts.Issuers = map[string]string{f.URL: ""}
 		f.start()
 		f.want("a listed issuer", f.tokenOf(strong), nil)
 		if f.Fetches.Load() != 0 {
@@ -338,7 +430,7 @@ func FuzzVerify(f *testing.F) {
 		} else if len(text) > 400 && strings.Contains(err.Error(), text) {
 			t.Error("the error quotes the token")
 		}
-		if id, err := readIdentity([]byte(text)); err == nil && !strings.HasPrefix(id.User, "k8s.") && !strings.HasPrefix(id.User, "oidc.") {
+		if id, err := readIdentity([]byte(text), ""); err == nil && !strings.HasPrefix(id.User, "k8s.") && !strings.HasPrefix(id.User, "oidc.") {
 			t.Errorf("the claims give the user %q", id.User)
 		}
 		_, _ = parseKeySet([]byte(text)) // must not panic

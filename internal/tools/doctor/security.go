@@ -30,7 +30,7 @@ func checkAccess(s *clusterState) (findings []Finding) {
 	return slices.Concat(findings, securitySettingFindings(s.status), expiringTokenFindings(s.status), issuerFindings(s.status))
 }
 
-// issuerFindings reports the nodes that cannot refresh the keys that verify signed tokens.
+// issuerFindings reports the nodes that cannot refresh the keys that verify signed tokens, or skip a defective one.
 func issuerFindings(s *client.Status) (findings []Finding) {
 	nodesByProblem := map[string][]string{}
 	for _, n := range s.Nodes {
@@ -43,8 +43,8 @@ func issuerFindings(s *client.Status) (findings []Finding) {
 	for _, problem := range slices.Sorted(maps.Keys(nodesByProblem)) {
 		findings = append(findings, Finding{
 			State: StateWarn, Nodes: nodesByProblem[problem],
-			Message: joinNames(nodesByProblem[problem]) + " cannot refresh the keys for signed tokens: " + humanize.Printable([]byte(problem)),
-			Help:    "until you correct that, tokens with a new key are refused, and a withdrawn key may still work",
+			Message: joinNames(nodesByProblem[problem]) + " cannot load all keys for signed tokens: " + humanize.Printable([]byte(problem)),
+			Help:    "until you correct that, tokens with a new or skipped key are refused, and a withdrawn key may still work",
 		})
 	}
 	return findings

@@ -34,7 +34,9 @@ var (
 	nameOrAddressPattern = regexp.MustCompile(`[0-9A-Fa-f]*:[0-9A-Fa-f]*:[0-9A-Fa-f:.]*[0-9A-Fa-f]|[\pL\pN_](?:[\pL\pN_.-]*[\pL\pN_])?`)
 	wordPattern          = regexp.MustCompile(`[\pL\pN_](?:[\pL\pN_.-]*[\pL\pN_])?`)
 	// userPattern matches a user in a metric's labels, and in a text or JSON log line.
-	userPattern         = regexp.MustCompile(`\buser(?:=|":)"?([\w.-]+)`)
+	userPattern = regexp.MustCompile(`\buser(?:=|":)"?([\w.-]+)`)
+	// subjectUserPattern matches the user of a token's subject anywhere, as in the refusal of a user without a grant.
+	subjectUserPattern  = regexp.MustCompile(`\b(?:oidc|k8s)(?:-[a-z0-9-]+)?\.[\w.:/@|+=%-]*[\w/=]`)
 	urlPattern          = regexp.MustCompile(`https?://[^\s"\\,]*[\w/]`)
 	quotedStringPattern = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 )
@@ -90,6 +92,9 @@ func (p *pseudonymizer) addUsersIn(page []byte) {
 	for _, match := range userPattern.FindAllSubmatch(page, -1) {
 		p.addUser(string(match[1]))
 	}
+	for _, name := range subjectUserPattern.FindAll(page, -1) {
+		p.addUser(string(name))
+	}
 }
 
 // addURLsIn assigns pseudonyms to the URLs in a text. An error can name one that is in no setting, such as the
@@ -118,6 +123,7 @@ func (p *pseudonymizer) addSettings(report []byte) {
 	if p == nil || json.Unmarshal(report, &parsed) != nil {
 		return
 	}
+	p.addURLsIn(parsed.Settings["oidc-issuers"]) // a URL may follow a label
 	for _, key := range config.Named() {
 		for value := range strings.SplitSeq(parsed.Settings[key], ",") {
 			if strings.Contains(value, "://") { // SplitHostPort would take the scheme for a host

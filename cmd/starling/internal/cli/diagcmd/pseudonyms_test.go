@@ -52,11 +52,20 @@ func TestUsersInStatusGetPseudonyms(t *testing.T) {
 	}
 }
 
+func TestUsersOfSubjectsGetPseudonyms(t *testing.T) {
+	const log = `user=oidc-acme.repo:acme/shop:ref:main error="user oidc.auth0|acme has no grant"`
+	p := newPseudonymizer(&client.Status{})
+	p.addUsersIn([]byte(log))
+	if got := p.replaceText(log); strings.Contains(got, "acme") || strings.Contains(got, "shop") {
+		t.Errorf("got %s", got)
+	}
+}
+
 func TestURLsGetPseudonyms(t *testing.T) {
 	const problem = `issuer https://login.acme.test/acme: Get "https://keys.acme.test/acme/v1": lookup keys.acme.test: no such host`
 	const log = `error="the issuer calls itself \"https://old.acme.test/acme\"; lookup login.acme.test"`
 	p := newPseudonymizer(&client.Status{Nodes: []client.NodeStatus{{Security: &client.NodeSecurity{OIDCProblems: []string{problem}}}}})
-	const settings = `{"settings": {"oidc-issuers": "https://a.acme.test/acme,https://b.acme.test:8443", "oidc-audience": "api://acme-db"}}`
+	const settings = `{"settings": {"oidc-issuers": "https://a.acme.test/acme,acme=https://b.acme.test:8443", "oidc-audience": "api://acme-db"}}`
 	p.addSettings([]byte(settings))
 	p.addURLsIn(log)
 	for _, text := range []string{problem, log, settings, "lookup b.acme.test"} {
