@@ -80,7 +80,7 @@ type Status struct {
 	PartitionHealth *PartitionHealth `json:",omitempty"`
 	// Links holds the responding members' reports about the links that do not work well.
 	Links []LinkTrouble `json:",omitempty"`
-	// ExpiringTokens lists the tokens and access keys that are in use and expire within a week, the
+	// ExpiringTokens lists the tokens, access keys and client certificates that are in use and expire soon, the
 	// earliest first. Each node contributes at most 16.
 	ExpiringTokens []ExpiringToken `json:",omitempty"`
 	// ThrottledUsers lists, for each node, the users whose requests it has recently rejected for their quotas.

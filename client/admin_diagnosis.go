@@ -40,7 +40,7 @@ type LinkTrouble struct {
 	UDPBlocked bool
 }
 
-// ExpiringToken describes a token or an access key that is in use and expires soon.
+// ExpiringToken describes a token, an access key or a client certificate that is in use and expires soon.
 type ExpiringToken struct {
 	// User and ID identify the token. They are empty unless the caller is that user or has the admin
 	// permission.
@@ -49,6 +49,8 @@ type ExpiringToken struct {
 	Expires time.Time
 	// AccessKey is true if the token is used as a DynamoDB access key.
 	AccessKey bool
+	// Certificate is true for a client certificate, which has no ID.
+	Certificate bool
 }
 
 func partitionHealthFromProto(h *pb.PartitionHealth) *PartitionHealth {
@@ -84,11 +86,13 @@ func expiringTokensFromProto(status *pb.StatusResponse) (tokens []ExpiringToken)
 	for _, n := range status.Nodes {
 		for _, t := range n.GetTroubles().GetExpiringTokens() {
 			tokens = append(tokens, ExpiringToken{
-				User: t.User, ID: t.Id, Expires: time.UnixMilli(t.ExpiresMs), AccessKey: t.AccessKey,
+				User: t.User, ID: t.Id, Expires: time.UnixMilli(t.ExpiresMs), AccessKey: t.AccessKey, Certificate: t.Certificate,
 			})
 		}
 	}
-	compare := func(a, b ExpiringToken) int { return cmp.Or(a.Expires.Compare(b.Expires), cmp.Compare(a.ID, b.ID)) }
+	compare := func(a, b ExpiringToken) int {
+		return cmp.Or(a.Expires.Compare(b.Expires), cmp.Compare(a.ID, b.ID), cmp.Compare(a.User, b.User))
+	}
 	slices.SortStableFunc(tokens, compare)
 	return slices.CompactFunc(tokens, func(a, b ExpiringToken) bool { return compare(a, b) == 0 })
 }

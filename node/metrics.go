@@ -75,9 +75,13 @@ func (m metricSource) nodeStats() telemetry.Node {
 	out.UnderReplicated, out.Unavailable = int(health.GetUnderReplicated()), int(health.GetUnavailable())
 	out.AuditDropped = m.n.audit.NumDropped()
 	out.RequestsInFlight, out.RequestBytesInFlight = m.n.admission.InFlight()
+	now := m.n.opts.Now()
 	if certManager := m.n.tls.certs; certManager != nil {
-		v, now := certManager.Validity(), m.n.opts.Now()
+		v := certManager.Validity()
 		out.CertExpiresIn, out.CAExpiresIn = v.Expires.Sub(now), v.CAExpires.Sub(now)
+	}
+	if expiring := m.n.accessControl.Manager().ExpiringTokens(now); len(expiring) > 0 {
+		out.CredentialExpiresIn = time.UnixMilli(expiring[0].GetExpiresMs()).Sub(now)
 	}
 	if e := m.n.metadataManager.Epoch(); e != nil {
 		out.Epoch = e.Number

@@ -297,6 +297,12 @@ groups:
         annotations:
           summary: 'The certificate or CA of node {{ $labels.instance }} expires in {{ $value | humanizeDuration }}'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingcertificateexpires
+      - alert: StarlingClientCredentialExpires
+        expr: min by (job) (starling_client_credential_expires_seconds != 0)
+        labels: {severity: ticket}
+        annotations:
+          summary: 'A client certificate, token or access key that is in use expires in {{ $value | humanizeDuration }}'
+          runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingclientcredentialexpires
       - alert: StarlingAuditDropped
         expr: increase(starling_audit_dropped_total[10m]) > 0
         labels: {severity: ticket}

@@ -235,6 +235,10 @@ var lifeCycles = []lifeCycle{
 	}},
 	certificateCycle("StarlingCertificateExpiresSoon"), caCycle("StarlingCertificateExpiresSoon"),
 	certificateCycle("StarlingCertificateExpires"), caCycle("StarlingCertificateExpires"),
+	{"StarlingClientCredentialExpires", minute, 20, []signal{ // the application does not use node b
+		{"starling_client_credential_expires_seconds", patternOf(0), ramp(14*days, -60, 20), nil},
+		{`starling_client_credential_expires_seconds{instance="b"}`, patternOf(0), patternOf(0), nil},
+	}},
 	{"StarlingAuditDropped", minute, 20, singleSignal("starling_audit_dropped_total", withRestarts(0), patternOf(1))},
 	{"StarlingBucketNearQuota", minute, 20,
 		singleSignal(`starling_bucket_quota_used_ratio{bucket="b"}`, patternOf(absent, 0.8, 0.95, 0.8), ramp(0.8, 0.02, 20))},

@@ -122,6 +122,10 @@ func (g *Gate) unauthenticatedError(reason string) error {
 // The result has an expiration time only if a JWT authenticated the caller. A bearer token takes
 // precedence over the connection's certificate because it is specific to the call.
 func (g *Gate) checkCredentials(ctx context.Context, c *tlsconn.Conn) (oidc.Identity, error) {
+	hasCertificate := c.Identity.Kind == identity.User
+	if hasCertificate { // even beside a token, because the connection ends when its certificate expires
+		g.opts.Access.RecordCertificate(c.Identity.Name, c.PeerCert)
+	}
 	if token := bearerToken(ctx); token != "" {
 		user, err := g.opts.Access.VerifyToken(token)
 		if err != nil {
@@ -130,7 +134,6 @@ func (g *Gate) checkCredentials(ctx context.Context, c *tlsconn.Conn) (oidc.Iden
 		}
 		return oidc.Identity{User: user}, nil
 	}
-	hasCertificate := c.Identity.Kind == identity.User
 	switch id, err := g.signedToken(ctx); {
 	case err == nil:
 		return id, nil

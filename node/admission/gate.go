@@ -12,6 +12,7 @@ package admission
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"log/slog"
 	"slices"
@@ -132,6 +133,8 @@ type Access interface {
 	VerifyToken(token string) (user string, err error)
 	// LookUpAccessKey returns the access key with the given ID, or an error if it is invalid.
 	LookUpAccessKey(id string) (auth.AccessKey, error)
+	// RecordCertificate notes a use of a verified client certificate, so that its expiry can be announced.
+	RecordCertificate(user string, cert *x509.Certificate)
 	// TokenID returns the ID of a token, or "" if this cluster did not issue it.
 	TokenID(token string) string
 	// Authorize returns an error if user may not make the call. It may query other nodes.

@@ -2,6 +2,7 @@ package admission
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -43,6 +44,7 @@ func (n *fakeNode) ClusterID() (id [16]byte, known bool)                 { retur
 func (n *fakeNode) Name(id ring.NodeID) string                           { return id.String() }
 func (n *fakeNode) KeyToken(string, []byte) uint64                       { return 7 }
 func (n *fakeNode) Authorize(context.Context, string, string, any) error { return nil }
+func (n *fakeNode) RecordCertificate(string, *x509.Certificate)          {}
 
 // TestEnterRequiresReadiness checks which kinds of call are admitted before and after the node
 // becomes ready.

@@ -6,6 +6,7 @@ package security
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"io"
 	"log/slog"
@@ -116,6 +117,11 @@ func (a *Access) LookUpAccessKey(id string) (auth.AccessKey, error) {
 		return auth.AccessKey{}, errRequiresPeerTLS("access keys")
 	}
 	return a.manager.LookUpAccessKey(id, a.opts.Now())
+}
+
+// RecordCertificate notes a use of a verified client certificate.
+func (a *Access) RecordCertificate(user string, cert *x509.Certificate) {
+	a.manager.RecordCertificate(user, cert, a.opts.Now())
 }
 
 // AwaitTokenSigningKey waits briefly for the shared key that signs tokens. A new cluster creates that key

@@ -92,6 +92,7 @@ type Node struct {
 	AuditDropped         uint64        `metric:"audit_dropped_total" help:"Audit events that were dropped because they could not be written to the audit log file."`
 	CertExpiresIn        time.Duration `metric:"certificate_expires_seconds" help:"Time until the node's certificate expires, or 0 if TLS is disabled."`
 	CAExpiresIn          time.Duration `metric:"ca_expires_seconds" help:"Time until the earliest-expiring CA certificate in the chain of the node's certificate expires, or 0 if TLS is disabled."`
+	CredentialExpiresIn  time.Duration `metric:"client_credential_expires_seconds" help:"Time until the first client certificate, token or access key that is in use on this node expires, or 0 if none expires soon."`
 }
 
 // PeerStateCount counts the other nodes that have one liveness state, such as alive or dead.

@@ -60,10 +60,10 @@ func (e *expiryTracker) record(t *parsedToken, now time.Time, accessKey bool) {
 	use.last, use.accessKey = now, use.accessKey || accessKey
 }
 
-// ExpiringTokens returns the valid tokens that are in use on this node and expire within a week, the
-// earliest first.
-func (m *Manager) ExpiringTokens(now time.Time) (tokens []*pb.ExpiringToken) {
-	p := m.current.Load()
+// ExpiringTokens returns the valid tokens and client certificates that are in use on this node and expire
+// soon, the earliest first.
+func (m *Manager) ExpiringTokens(now time.Time) []*pb.ExpiringToken {
+	p, tokens := m.current.Load(), m.expiringCerts.inUse(now)
 	m.expiring.mu.Lock()
 	defer m.expiring.mu.Unlock()
 	for _, u := range m.expiring.uses {
@@ -76,7 +76,7 @@ func (m *Manager) ExpiringTokens(now time.Time) (tokens []*pb.ExpiringToken) {
 		}
 	}
 	slices.SortFunc(tokens, func(a, b *pb.ExpiringToken) int {
-		return cmp.Or(cmp.Compare(a.ExpiresMs, b.ExpiresMs), cmp.Compare(a.Id, b.Id))
+		return cmp.Or(cmp.Compare(a.ExpiresMs, b.ExpiresMs), cmp.Compare(a.Id, b.Id), cmp.Compare(a.User, b.User))
 	})
 	return tokens[:min(len(tokens), maxReportedTokens)]
 }

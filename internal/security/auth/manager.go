@@ -57,6 +57,7 @@ type Manager struct {
 	// anyway, so their revocations are no longer stored. It is guarded by mu.
 	revocationCutoffMs int64
 	expiring           expiryTracker
+	expiringCerts      certificateTracker
 }
 
 // accessListView is an immutable Document together with the lookup data that is derived from it.

@@ -95,6 +95,11 @@ func (a *Authority) Cluster() string {
 // caNamePrefix starts the common name of every CA that NewAuthority creates.
 const caNamePrefix = "Starling CA of "
 
+// IsFromOwnCA reports whether cert names a CA that NewAuthority created as its issuer. It verifies nothing.
+func IsFromOwnCA(cert *x509.Certificate) bool {
+	return strings.HasPrefix(cert.Issuer.CommonName, caNamePrefix)
+}
+
 // ClusterName returns the cluster name that NewAuthority recorded in the given CA certificates. It
 // returns "" if the names differ or if another tool created any of the certificates.
 func ClusterName(authorities []*x509.Certificate) (cluster string) {

@@ -3,8 +3,11 @@ package doctor_test
 import (
 	"context"
 	"crypto/tls"
+	"io"
+	"net/http"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -75,22 +78,68 @@ func TestSameDiagnosisThroughEveryNode(t *testing.T) {
 	})
 }
 
+// startSecureNode returns a function that connects as a user, with a certificate of the given lifetime.
+func startSecureNode(t *testing.T) (*testcluster.Cluster, func(string, time.Duration, ...client.Option) *client.Client) {
+	ca, dir := must(identity.NewAuthority("test", time.Now())), t.TempDir()
+	for name, pem := range map[string][]byte{certs.CACertFile: ca.Cert, certs.CAKeyFile: ca.Key} {
+		must(0, os.WriteFile(filepath.Join(dir, name), pem, 0o600))
+	}
+	c := testcluster.New(t, testcluster.Options{
+		Nodes: 1, SkipWaitReady: true, Configure: func(_ int, c *config.Config) { c.Certs = dir },
+	})
+	c.Eventually("the node is ready", func() bool { return c.Node(0).NotReady() == "" })
+	return c, func(user string, ttl time.Duration, opts ...client.Option) *client.Client {
+		name := identity.Name{Cluster: "test", Kind: identity.User, Name: user}
+		pair := must(must(identity.LoadAuthority(ca.Cert, ca.Key)).Issue(name, nil, time.Now(), ttl))
+		return c.Client(append(opts, client.WithTLS(&tls.Config{
+			InsecureSkipVerify: true, Certificates: []tls.Certificate{must(tls.X509KeyPair(pair.Cert, pair.Key))},
+		}))...)
+	}
+}
+
+func credentialExpiryMetric(c *testcluster.Cluster, token client.Token) float64 {
+	transport := c.HTTPTransport()
+	defer transport.CloseIdleConnections()
+	transport.TLSClientConfig = &tls.Config{InsecureSkipVerify: true}
+	request := must(http.NewRequest("GET", "https://"+c.HTTPAddr(0)+"/metrics", nil))
+	request.Header.Set("Authorization", "Bearer "+token.Text())
+	response := must(transport.RoundTrip(request))
+	defer response.Body.Close()
+	_, rest, _ := strings.Cut(string(must(io.ReadAll(response.Body))), "\nstarling_client_credential_expires_seconds ")
+	value, _, _ := strings.Cut(rest, "\n")
+	return must(strconv.ParseFloat(value, 64))
+}
+
+func TestExpiringClientCertificateIsAnnouncedUntilReplaced(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c, as := startSecureNode(t)
+		admin := as("admin", 365*24*time.Hour)
+		token := must(admin.CreateToken(t.Context(), "admin", time.Hour))
+		want := func(finding string, seconds float64) {
+			t.Helper()
+			if got := problems(t, admin, "access"); !strings.HasPrefix(got, finding) || finding == "" && got != "" {
+				t.Errorf("got %q, want %q", got, finding)
+			}
+			if got := credentialExpiryMetric(c, token); got > seconds || got < seconds*0.99 {
+				t.Errorf("the metric is %v, want %v", got, seconds)
+			}
+		}
+		want("", 0)
+		old := as("billing", 250*time.Hour)
+		must(old.ListBuckets(t.Context()))
+		want("a certificate of user billing is in use and expires in 10 days", 250*3600)
+		must(0, old.Close())
+		must(as("billing", 365*24*time.Hour).ListBuckets(t.Context()))
+		time.Sleep(11 * time.Minute)
+		want("", 0)
+	})
+}
+
 func TestExpiringTokenIsNamedOnlyToItsUserAndAdmins(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
-		ca, dir := must(identity.NewAuthority("test", time.Now())), t.TempDir()
-		for name, pem := range map[string][]byte{certs.CACertFile: ca.Cert, certs.CAKeyFile: ca.Key} {
-			must(0, os.WriteFile(filepath.Join(dir, name), pem, 0o600))
-		}
-		c := testcluster.New(t, testcluster.Options{
-			Nodes: 1, SkipWaitReady: true, Configure: func(_ int, c *config.Config) { c.Certs = dir },
-		})
-		c.Eventually("the node is ready", func() bool { return c.Node(0).NotReady() == "" })
+		_, connect := startSecureNode(t)
 		as := func(user string, opts ...client.Option) *client.Client {
-			name := identity.Name{Cluster: "test", Kind: identity.User, Name: user}
-			pair := must(must(identity.LoadAuthority(ca.Cert, ca.Key)).Issue(name, nil, time.Now(), 24*time.Hour))
-			return c.Client(append(opts, client.WithTLS(&tls.Config{
-				InsecureSkipVerify: true, Certificates: []tls.Certificate{must(tls.X509KeyPair(pair.Cert, pair.Key))},
-			}))...)
+			return connect(user, 365*24*time.Hour, opts...)
 		}
 		admin := as("admin")
 		must(0, admin.GrantRights(t.Context(), []client.Grant{

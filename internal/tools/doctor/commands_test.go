@@ -89,7 +89,7 @@ func TestCommandsInAllAdvice(t *testing.T) {
 	want := []string{
 		"backup --help", "backup now", "backup status", "backup verify", "bucket alter --help", "bucket alter --max-bytes SIZE X",
 		"bucket alter -r quorum -w quorum X", "bucket limit --max-bytes SIZE X", "bucket limit --total-bytes SIZE X",
-		"bucket list",
+		"bucket list", "cert client --out NEW_DIR", "cert client --out NEW_DIR admin",
 		"cert init", "cert node X", "cert show", "cluster --help",
 		"cluster abort", "cluster apply", "cluster evacuate DC", "cluster history",
 		"cluster join NAME", "cluster join X", "cluster plan",

@@ -3605,7 +3605,7 @@ type NodeTroubles struct {
 	DiskForecast *DiskForecast `protobuf:"bytes,20,opt,name=disk_forecast,json=diskForecast,proto3" json:"disk_forecast,omitempty"`
 	// The node's links to other members that do not work well.
 	Links []*LinkTrouble `protobuf:"bytes,21,rep,name=links,proto3" json:"links,omitempty"`
-	// The tokens and access keys that the node has recently accepted and that expire soon.
+	// The tokens, access keys and client certificates that the node has recently accepted and that expire soon.
 	ExpiringTokens []*ExpiringToken `protobuf:"bytes,22,rep,name=expiring_tokens,json=expiringTokens,proto3" json:"expiring_tokens,omitempty"`
 	// The users that the node has recently held to their rate quotas.
 	ThrottledUsers []*ThrottledUser `protobuf:"bytes,23,rep,name=throttled_users,json=throttledUsers,proto3" json:"throttled_users,omitempty"`
@@ -4013,17 +4013,19 @@ func (x *LinkTrouble) GetMinRoundTripUs() int64 {
 	return 0
 }
 
-// ExpiringToken describes a token or an access key that is in use and expires soon.
+// ExpiringToken describes a token, an access key or a client certificate that is in use and expires soon.
 type ExpiringToken struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The token's user.
 	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	// The token's ID, as in `Cluster.RevokeToken`.
+	// The token's ID, as in `Cluster.RevokeToken`. Empty for a certificate.
 	Id string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
 	// When the token expires, in Unix milliseconds.
 	ExpiresMs int64 `protobuf:"varint,3,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
 	// True if it is a DynamoDB access key.
-	AccessKey     bool `protobuf:"varint,4,opt,name=access_key,json=accessKey,proto3" json:"access_key,omitempty"`
+	AccessKey bool `protobuf:"varint,4,opt,name=access_key,json=accessKey,proto3" json:"access_key,omitempty"`
+	// True if it is a client certificate.
+	Certificate   bool `protobuf:"varint,5,opt,name=certificate,proto3" json:"certificate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4082,6 +4084,13 @@ func (x *ExpiringToken) GetExpiresMs() int64 {
 func (x *ExpiringToken) GetAccessKey() bool {
 	if x != nil {
 		return x.AccessKey
+	}
+	return false
+}
+
+func (x *ExpiringToken) GetCertificate() bool {
+	if x != nil {
+		return x.Certificate
 	}
 	return false
 }
@@ -7020,14 +7029,15 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\rround_trip_us\x18\x05 \x01(\x03R\vroundTripUs\x12\x1f\n" +
 	"\vudp_blocked\x18\x06 \x01(\bR\n" +
 	"udpBlocked\x12)\n" +
-	"\x11min_round_trip_us\x18\a \x01(\x03R\x0eminRoundTripUs\"q\n" +
+	"\x11min_round_trip_us\x18\a \x01(\x03R\x0eminRoundTripUs\"\x93\x01\n" +
 	"\rExpiringToken\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
 	"expires_ms\x18\x03 \x01(\x03R\texpiresMs\x12\x1d\n" +
 	"\n" +
-	"access_key\x18\x04 \x01(\bR\taccessKey\"V\n" +
+	"access_key\x18\x04 \x01(\bR\taccessKey\x12 \n" +
+	"\vcertificate\x18\x05 \x01(\bR\vcertificate\"V\n" +
 	"\rThrottledUser\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1a\n" +
 	"\brejected\x18\x02 \x01(\x04R\brejected\x12\x15\n" +

@@ -42,7 +42,7 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.PartitionHealth](): "under_replicated unavailable unavailable_buckets?",
 	reflect.TypeFor[client.LinkTrouble](): "from to liveness silent_ms? loss? round_trip_us? min_round_trip_us? " +
 		"udp_blocked?",
-	reflect.TypeFor[client.ExpiringToken](): "user? id? expires access_key",
+	reflect.TypeFor[client.ExpiringToken](): "user? id? expires access_key certificate?",
 	reflect.TypeFor[client.ReplicationLag](): "datacenter bucket safe_before? lag_ms?SafeBefore unreplicated " +
 		"reason? rpo_ms?",
 	reflect.TypeFor[client.NodeStatus](): "id name zone liveness ready reason? member client_addr peer_addr " +
