@@ -90,7 +90,7 @@ identity:
 # Commands that a Job runs as admin at each installation, upgrade and rollback, such as
 # [bucket create notes --conflict lww, user grant k8s.shop.web read write --bucket notes]. A line starts with
 # bucket create, bucket alter, bucket defaults, bucket limit, index create, user grant or user quota.
-# Deleting a line undoes nothing.
+# Deleting a line undoes nothing, and helm rollback runs the lines of the earlier revision again.
 provision: []
 
 # Encrypt the nodes' volumes. Before you set or change these values for an installed release, see

@@ -7,15 +7,39 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodbstreams"
 
 	"github.com/starling-db/starling/test/issuer"
 	"github.com/starling-db/starling/test/proctest"
 )
+
+// setDocumentedVariables sets the variables of the security page's section on AWS SDKs. The Kubernetes page must
+// have them too.
+func setDocumentedVariables(t *testing.T, values *strings.Replacer) {
+	page, err := os.ReadFile("../../docs/operate/security.md")
+	must(t, err)
+	kubernetesPage, err := os.ReadFile("../../docs/operate/kubernetes.md")
+	must(t, err)
+	_, section, _ := strings.Cut(string(page), "### AWS SDKs")
+	block := values.Replace(strings.Split(section, "```")[1])
+	for _, variable := range regexp.MustCompile(`(\w+)=(\S+)`).FindAllStringSubmatch(block, -1) {
+		if t.Setenv(variable[1], variable[2]); !strings.Contains(string(kubernetesPage), variable[1]+"=") {
+			t.Errorf("the Kubernetes page lacks %s", variable[1])
+		}
+	}
+	for _, name := range []string{"AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL_DYNAMODB"} {
+		if !strings.HasPrefix(os.Getenv(name), "https://127.") {
+			t.Fatalf("%s is not a loopback address", name)
+		}
+	}
+}
 
 // TestWebIdentity configures the SDK with environment variables alone, as in a pod. The nodes fetch their keys from
 // a real issuer. It needs Linux, where SSL_CERT_FILE makes them trust that issuer.
@@ -36,10 +60,11 @@ func TestWebIdentity(t *testing.T) {
 	c.newUser(t, issuer.User, "read write manage --bucket carts*")
 
 	const ttl = 8 * time.Second
+	write("token", kubernetes.Token(key, ttl, nil))
+	setDocumentedVariables(t, strings.NewReplacer("/run/billing/token", filepath.Join(dir, "token"), "trust/", c.certs+"/",
+		"STS=https://10.0.0.1:7404", "STS="+c.endpoints[0].String(), "https://10.0.0.1:7404", c.endpoints[1].String()))
 	for name, value := range map[string]string{
-		"AWS_WEB_IDENTITY_TOKEN_FILE": write("token", kubernetes.Token(key, ttl, nil)), "AWS_ROLE_ARN": "arn:aws:iam::000000000000:role/starling",
-		"AWS_ENDPOINT_URL_STS": c.endpoints[0].String(), "AWS_ENDPOINT_URL_DYNAMODB": c.endpoints[1].String(),
-		"AWS_CA_BUNDLE": filepath.Join(c.certs, "ca.crt"), "AWS_REGION": "us-east-1",
+		"AWS_EC2_METADATA_DISABLED": "true",
 		// The developer's own settings must not take precedence.
 		"AWS_ACCESS_KEY_ID": "", "AWS_ACCESS_KEY": "", "AWS_PROFILE": "", "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS": "",
 		"AWS_CONFIG_FILE": os.DevNull, "AWS_SHARED_CREDENTIALS_FILE": os.DevNull,
@@ -50,6 +75,12 @@ func TestWebIdentity(t *testing.T) {
 	must(t, err)
 	db, keyIDs := dynamodb.NewFromConfig(settings), map[string]bool{}
 	createTable(t, db, "carts")
+	streams := dynamodbstreams.NewFromConfig(settings)
+	if streams.Options().BaseEndpoint == nil {
+		t.Fatal("a Streams client would contact Amazon")
+	}
+	_, err = streams.ListStreams(t.Context(), &dynamodbstreams.ListStreamsInput{TableName: new("carts")})
+	must(t, err)
 	for deadline := time.Now().Add(2*ttl + proctest.WaitTimeout); len(keyIDs) < 3; time.Sleep(100 * time.Millisecond) {
 		write("token", kubernetes.Token(key, ttl, nil))
 		credentials, err := settings.Credentials.Retrieve(t.Context())

@@ -30,12 +30,12 @@ func TestSecurityPage(t *testing.T) {
 	must(t, os.WriteFile(keysFile, platform.KeySet(), 0o600))
 	must(t, os.WriteFile(tokenFile, []byte(platform.Token(key, time.Hour, issuer.Claims{"sub": "billing"})), 0o600))
 	addresses := strings.NewReplacer("10.0.0.1:7400", c.Node(0).Client, "10.0.0.1:7403", c.Node(0).HTTP,
-		"10.0.0.2:7400", c.Node(1).Client, "10.0.0.1", "127.0.0.1", "10.0.0.4", "127.0.0.1", "/run/billing/token", tokenFile)
+		"10.0.0.2:7400", c.Node(1).Client, "10.0.0.", "127.0.0.", "/run/billing/token", tokenFile,
+		"db1", c.Node(0).Name, "db2", c.Node(1).Name, "db3", c.Node(2).Name,
+		". shop/admin/env\n", ". shop/admin/env\nexport STARLING_ADDR="+c.Node(0).Client+"\n")
 	run := func(script string) string {
 		t.Helper()
-		if script = addresses.Replace(script); strings.Contains(script, "10.0.0.") {
-			t.Fatalf("an address has no loopback replacement in:\n%s", script)
-		}
+		script = addresses.Replace(script)
 		const prelude = `starling() {
 			case "$1 $2" in
 			"login "* | "user password") "$0" "$@" <<<'correct horse battery' ;;
@@ -52,18 +52,16 @@ func TestSecurityPage(t *testing.T) {
 		return string(out)
 	}
 
-	createCA, createNode, _ := strings.Cut(blocks[0], "\n")
-	run(createCA)
+	run(blocks[0])
 	for _, n := range c.Servers {
-		run(strings.Replace(createNode, " node a ", " node "+n.Name+" ", 1))
-		n.Args = append(n.Args, "--certs", filepath.Join(dir, n.Name), "--oidc-keys", keysFile)
+		n.Args = append(n.Args, "--certs", filepath.Join(dir, "shop", n.Name, "certs"), "--oidc-keys", keysFile)
 	}
 	c.Restart(c.AllIndexes()...)
 	for i := range c.Size() {
-		run("starling health --cert-dir certs --wait " + WaitTimeout.String() + " --addr " + c.Node(i).Client)
+		run("starling health --cert-dir shop/admin --wait " + WaitTimeout.String() + " --addr " + c.Node(i).Client)
 	}
 	rest := run(strings.Join(blocks[1:], ""))
-	for _, want := range []string{"# TYPE starling_", "\nhello", "Logged in as ann", "Token ID: ", "revoked ", "\nhello"} {
+	for _, want := range []string{"# TYPE starling_", "\nhello", "Logged in as ann", "Token ID: ", "revoked ", "\nhello", "--certs a"} {
 		var found bool
 		if _, rest, found = strings.Cut(rest, want); !found {
 			t.Fatalf("%q is missing from the output, or out of order", want)

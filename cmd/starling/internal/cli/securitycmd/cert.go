@@ -48,10 +48,10 @@ func certInitCommand(env *cmdenv.Env) *cobra.Command {
 		Use:   "init",
 		Short: "Create the CA and the admin certificate for a new cluster",
 		Long: `Create the mTLS certificate authority (CA) for a new cluster, and a certificate for the admin user.
-Copy the directory to each node, and start the node with --certs.
+starling setup does this for you, and also writes the nodes' settings.
 
-Anyone who has ca.key can impersonate any node or user. To keep the CA key off a machine, give that
-machine a directory created by starling cert node instead.`,
+Anyone who has ca.key can impersonate any node or user, so keep the directory off the nodes' machines.
+Give each node a directory created by starling cert node instead.`,
 		Example: `  starling cert init
   starling cert init --dir certs --cluster shop`,
 		Args: cobra.NoArgs,
@@ -62,8 +62,9 @@ machine a directory created by starling cert node instead.`,
 			} else if err := initCerts(dir, cluster); err != nil {
 				return err
 			}
-			return showCertInstructions(env, dir, message+cluster+".\n\nCopy the directory "+dir+
-				" to each node, and add these settings when you start the node:\n",
+			return showCertInstructions(env, dir, message+cluster+".\n\nKeep the directory "+dir+" on this machine, because it "+
+				"has the CA's key. For each other machine, create a certificate with starling cert node NAME. "+
+				"A node on this machine can use these settings:\n",
 				"--cluster "+cluster+" --certs "+render.ShellQuote([]byte(dir)),
 				"\nThen connect as admin: starling status --cert-dir "+render.ShellQuote([]byte(dir)))
 		},
