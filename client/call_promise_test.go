@@ -1,6 +1,8 @@
 package client_test
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
@@ -393,6 +396,41 @@ func TestTouchOutwaitsAttemptOfEarlierTry(t *testing.T) {
 		if p.name == "touch" {
 			attempts := p.run(generatedID, []answer{soon(errUnknown), soon(rejection(pb.Reason_REASON_PRECONDITION_FAILED))})
 			p.wantOutwaited(attempts[0].expiry())
+		}
+	})
+}
+
+// A lost attempt that arrives after the call has returned must find the success of a later try.
+func TestLostAttemptOfEarlierTryKeepsALaterTTL(t *testing.T) {
+	testOverlaps(t, func(t *testing.T, cluster *memcluster.Cluster, open func() *client.Client) {
+		c, ctx := open(), t.Context()
+		conn, err := grpc.NewClient("passthrough:///"+cluster.Addrs()[0],
+			grpc.WithContextDialer(cluster.DialDirect), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		for _, name := range []string{bucket, "lww", "linear"} {
+			var lost *pb.TouchRequest
+			answers := []error{errUnknown, rejection(pb.Reason_REASON_PRECONDITION_FAILED)}
+			cluster.Intercept(func(_ context.Context, _ string, request any) (err error) {
+				if touch, ok := request.(*pb.TouchRequest); ok && len(answers) > 0 {
+					lost, err, answers = cmp.Or(lost, proto.CloneOf(touch)), answers[0], answers[1:]
+				}
+				return err
+			})
+			_, setErr := c.Set(ctx, name, promiseKey, nil)
+			touched, touchErr := c.Touch(ctx, name, promiseKey, time.Hour)
+			if err := errors.Join(setErr, touchErr, errorOf(c.Persist(ctx, name, promiseKey))); err != nil {
+				t.Fatal(err)
+			}
+			if keptID := bytes.Equal(lost.GetRequestId(), touched.Written.RequestID[:]); keptID != (name != "linear") {
+				t.Errorf("%s: the second try kept the request ID: %t", name, keptID)
+			}
+			_, lateErr := pb.NewKVClient(conn).Touch(ctx, lost)
+			if got, err := c.Get(ctx, name, promiseKey); err != nil || !got.Versions[0].Expires.IsZero() {
+				t.Errorf("%s: after the lost attempt returned %v, got %+v and %v, want no expiry", name, lateErr, got, err)
+			}
 		}
 	})
 }

@@ -211,17 +211,10 @@ func (u *updateCall) read(ctx context.Context) (*Result, error) {
 func (u *updateCall) checkPolicy(ctx context.Context, conflict Conflict) error {
 	name := cmp.Or(u.bucket, defaultBucket)
 	if conflict == ConflictDefault {
-		buckets, err := u.client.ListBuckets(ctx, OnlyBucket(name))
-		if err != nil {
+		var err error
+		if conflict, err = u.client.fetchConflict(ctx, "update", name); err != nil {
 			return err
 		}
-		if len(buckets) == 0 {
-			return &Error{
-				Op: "update", Code: codes.NotFound, Reason: "UNKNOWN_BUCKET", sentinels: []error{ErrUnknownBucket},
-				Message: fmt.Sprintf("bucket %q does not exist", name),
-			}
-		}
-		conflict = buckets[0].Conflict
 	}
 	remedy := "Set to overwrite the value"
 	switch conflict {
@@ -234,6 +227,21 @@ func (u *updateCall) checkPolicy(ctx context.Context, conflict Conflict) error {
 	}
 	return invalidOptionError(reasonInvalidArgument, "bucket %q has the conflict policy %s, which would lose one "+
 		"of two concurrent updates; use %s, or a linearizable bucket", name, conflict, remedy).withOp("update")
+}
+
+// fetchConflict asks a node for the conflict policy of the named bucket.
+func (c *Client) fetchConflict(ctx context.Context, op, name string) (Conflict, error) {
+	buckets, err := c.ListBuckets(ctx, OnlyBucket(name))
+	if err != nil {
+		return 0, err
+	}
+	if len(buckets) == 0 {
+		return 0, &Error{
+			Op: op, Code: codes.NotFound, Reason: "UNKNOWN_BUCKET", sentinels: []error{ErrUnknownBucket},
+			Message: fmt.Sprintf("bucket %q does not exist", name),
+		}
+	}
+	return buckets[0].Conflict, nil
 }
 
 // write writes a value or tombstone that replaces the versions covered by the causal context seen.
