@@ -168,16 +168,24 @@ func (c *conversion) addFile(dir *conversionDir, path string, size int64) error 
 	return nil
 }
 
+// checkSpace returns an error unless each subdirectory has room for its conversion. It deletes the ballast
+// before it gives up.
 func (c *conversion) checkSpace() error {
 	for _, dir := range c.subdirs {
-		usage, err := c.dir.fs.GetDiskUsage(dir.path)
-		if len(dir.plainFiles) == 0 || errors.Is(err, vfs.ErrUnsupported) {
+		if len(dir.plainFiles) == 0 {
 			continue
-		} else if err != nil {
-			return fmt.Errorf("failed to measure the free space of %s: %w", dir.path, err)
 		}
 		need := uint64(dir.largestBytes) + uint64(len(dir.plainFiles))*fileHeaderBytes + conversionMarginBytes
-		if usage.AvailBytes < need {
+		usage, err := c.dir.fs.GetDiskUsage(dir.path)
+		// Only a second measurement shows the gain, because the ballast may be incomplete or on another disk.
+		if err == nil && usage.AvailBytes < need && c.dir.space.releaseBallast() {
+			usage, err = c.dir.fs.GetDiskUsage(dir.path)
+		}
+		switch {
+		case errors.Is(err, vfs.ErrUnsupported):
+		case err != nil:
+			return fmt.Errorf("failed to measure the free space of %s: %w", dir.path, err)
+		case usage.AvailBytes < need:
 			return fmt.Errorf("%s has %d bytes free, but needs %d; free some space", dir.path, usage.AvailBytes, need)
 		}
 	}
@@ -207,7 +215,7 @@ func (c *conversion) encryptFile(path string, buffer []byte) error {
 	if err != nil {
 		return err
 	}
-	out, err := encryptedFS{c.dir.fs, c.dir.key}.Create(path+convertingSuffix, vfs.WriteCategoryUnspecified)
+	out, err := encryptedFS{c.dir.essentialFS(), c.dir.key}.Create(path+convertingSuffix, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return errors.Join(err, plain.Close())
 	}
@@ -217,7 +225,7 @@ func (c *conversion) encryptFile(path string, buffer []byte) error {
 	if err = errors.Join(err, out.Close(), plain.Close()); err != nil {
 		return err
 	}
-	return c.dir.fs.Rename(path+convertingSuffix, path)
+	return c.dir.essentialFS().Rename(path+convertingSuffix, path)
 }
 
 // progressReader reports each read, and fails if the report asks the conversion to stop.
