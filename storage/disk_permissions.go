@@ -72,7 +72,7 @@ func (p privateFS) Lock(name string) (io.Closer, error) {
 
 // ownEntries names the node's files and subdirectories in a data directory, which may also hold unrelated ones.
 var ownEntries = slices.Concat(scratchDirs,
-	[]string{databaseDir, spoolDir, SetAsideDir, identityFile, keptRecordsFile, lockFile, ballastFile})
+	[]string{databaseDir, spoolDir, SetAsideDir, identityFile, fingerprintFile, keptRecordsFile, lockFile, ballastFile})
 
 // restrictExistingFiles takes other users' permissions from the node's files, which release 0.8 or a copy may have
 // created. A failure does not stop the node: only a file's owner can change its mode, and some file systems have

@@ -66,6 +66,7 @@ func (d *directory) finishWipe() error {
 		d.fs.RemoveAll(d.fs.PathJoin(d.path, spoolDir)),
 		d.fs.RemoveAll(d.fs.PathJoin(d.path, ballastFile)),
 		d.fs.RemoveAll(d.fs.PathJoin(d.path, probeFile)),
+		d.fs.RemoveAll(d.fs.PathJoin(d.path, fingerprintFile)),
 		d.fs.RemoveAll(d.fs.PathJoin(d.path, failureMarkerFile)))
 	if err == nil {
 		err = syncDir(d.fs, d.path)

@@ -72,6 +72,7 @@ func (d *directory) applyDataKey(o Options, isCurrent bool) error {
 			return err
 		}
 	}
+	_ = d.recordFingerprint(o.DataKey) // it only improves a message, and must not keep the node from starting
 	if isConverted {
 		return nil
 	}

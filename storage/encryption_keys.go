@@ -55,22 +55,29 @@ type DataKeyError struct {
 	Dir string
 	// IsMissing is set if no key was given.
 	IsMissing bool
+	// Expected is the fingerprint of the key that opens the directory, or empty if it is unknown. Given is that of
+	// Options.DataKey.
+	Expected, Given string
 }
 
 func (e *DataKeyError) Error() string {
+	key := "its key"
+	if e.Expected != "" {
+		key = "the key that has the fingerprint " + e.Expected
+	}
 	if e.IsMissing {
 		return fmt.Sprintf("storage: %s is encrypted, but no data key was given; the data is intact; "+
-			"start the node with its key", e.Dir)
+			"start the node with %s", e.Dir, key)
 	}
-	return fmt.Sprintf("storage: %s is encrypted with another data key; the data is intact; "+
-		"start the node with its key, or give that as the previous key to change it", e.Dir)
+	return fmt.Sprintf("storage: %s is encrypted with another data key than the given one (%s); the data is intact; "+
+		"start the node with %s, or give that as the previous key to change it", e.Dir, e.Given, key)
 }
 
 // unsealWithOptions tries the data key, and then the previous one.
 func unsealWithOptions(purpose string, sealed []byte, o Options) ([]byte, *DataKey, error) {
 	plaintext, k := unseal(purpose, sealed, o.DataKey, o.PreviousDataKey)
 	if k == nil {
-		return nil, nil, &DataKeyError{Dir: o.Dir, IsMissing: o.DataKey == nil}
+		return nil, nil, &DataKeyError{Dir: o.Dir, IsMissing: o.DataKey == nil, Given: o.DataKey.fingerprint()}
 	}
 	return plaintext, k, nil
 }
@@ -94,6 +101,9 @@ func (d *directory) unlock(o Options) (isCurrent bool, _ error) {
 		return false, err
 	}
 	plaintext, k, err := unsealWithOptions(sealsDirectoryKey, []byte(r.SealedKey), o)
+	if refusal, ok := errors.AsType[*DataKeyError](err); ok {
+		refusal.Expected = d.recordedFingerprint(r)
+	}
 	if err != nil {
 		return false, err
 	}

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/starling-db/starling/internal/base/keyfile"
 )
 
 // checkRefusesKeys checks that none of the keys opens the directory or changes it.
@@ -34,7 +36,7 @@ func TestKeyChangeRewritesOnlyTheIdentity(t *testing.T) {
 	must(t, err)
 	must(t, d.lock.Close())
 	for path, content := range readTree(t, fs, "/data") {
-		if (content != before[path]) != (path == d.identityPath()) {
+		if (content != before[path]) != strings.HasPrefix(path, d.identityPath()) {
 			t.Errorf("%s is the wrong file to change, or to leave unchanged", path)
 		}
 	}
@@ -42,6 +44,33 @@ func TestKeyChangeRewritesOnlyTheIdentity(t *testing.T) {
 	checkOpensWhole(t, fs, withKeys(otherDataKey, testDataKey)) // the setting may stay
 	if _, err := tryOpenTestStore(fs, withKeys(nil, otherDataKey)); err == nil {
 		t.Error("a previous key was accepted without a data key")
+	}
+}
+
+func TestWrongKeyErrorGivesFingerprints(t *testing.T) {
+	fs, path := vfs.NewMem(), "/data/node/"+fingerprintFile
+	first, second := keyfile.Fingerprint(keyfile.Key(*testDataKey)), keyfile.Fingerprint(keyfile.Key(*otherDataKey))
+	wantError := func(key *DataKey, text string) {
+		t.Helper()
+		if _, err := tryOpenTestStore(fs, withKeys(key, nil)); err == nil || !strings.Contains(err.Error(), text) {
+			t.Errorf("Open returned %v, want %q", err, text)
+		}
+	}
+	mustClose(t, openTestStore(t, fs, withKeys(testDataKey, nil)))
+	wantError(nil, "with the key that has the fingerprint "+first)
+	wantError(otherDataKey, "("+second+"); the data is intact; start the node with the key that has the fingerprint "+first)
+	outdated := readTree(t, fs, "/data")[path]
+
+	mustClose(t, openTestStore(t, fs, withKeys(otherDataKey, testDataKey)))
+	wantError(testDataKey, "the fingerprint "+second)
+
+	// Release 0.8 leaves the first content after a key change, and a power loss the others.
+	current := readTree(t, fs, "/data")[path]
+	for _, content := range []string{outdated, current[:len(current)-3], ""} {
+		writeTestFile(t, fs, path, []byte(content))
+		wantError(testDataKey, "start the node with its key")
+		mustClose(t, openTestStore(t, fs, withKeys(otherDataKey, nil)))
+		wantError(testDataKey, "the fingerprint "+second)
 	}
 }
 
