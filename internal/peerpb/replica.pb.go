@@ -5870,8 +5870,10 @@ type ListHintsReply struct {
 	Sick []*SickNode `protobuf:"bytes,10,rep,name=sick,proto3" json:"sick,omitempty"`
 	// True if the receiver reaches a majority of the members.
 	ReachesMajority bool `protobuf:"varint,11,opt,name=reaches_majority,json=reachesMajority,proto3" json:"reaches_majority,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// See `NodeStatus.spare`. Sent together with `lag`.
+	Spare         bool `protobuf:"varint,12,opt,name=spare,proto3" json:"spare,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListHintsReply) Reset() {
@@ -5977,6 +5979,13 @@ func (x *ListHintsReply) GetSick() []*SickNode {
 func (x *ListHintsReply) GetReachesMajority() bool {
 	if x != nil {
 		return x.ReachesMajority
+	}
+	return false
+}
+
+func (x *ListHintsReply) GetSpare() bool {
+	if x != nil {
+		return x.Spare
 	}
 	return false
 }
@@ -7137,7 +7146,11 @@ type FullBackupReport struct {
 	// The reason why the node cannot make progress, if known.
 	Problem string `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`
 	// The number of written partitions whose backup is provisional.
-	Provisional   uint32 `protobuf:"varint,6,opt,name=provisional,proto3" json:"provisional,omitempty"`
+	Provisional uint32 `protobuf:"varint,6,opt,name=provisional,proto3" json:"provisional,omitempty"`
+	// The number of pending partitions that the node has copied to an object that it has yet to upload.
+	Copied uint32 `protobuf:"varint,7,opt,name=copied,proto3" json:"copied,omitempty"`
+	// The number of pending partitions that wait for their low watermark to advance.
+	Unverified    uint32 `protobuf:"varint,8,opt,name=unverified,proto3" json:"unverified,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7210,6 +7223,20 @@ func (x *FullBackupReport) GetProblem() string {
 func (x *FullBackupReport) GetProvisional() uint32 {
 	if x != nil {
 		return x.Provisional
+	}
+	return 0
+}
+
+func (x *FullBackupReport) GetCopied() uint32 {
+	if x != nil {
+		return x.Copied
+	}
+	return 0
+}
+
+func (x *FullBackupReport) GetUnverified() uint32 {
+	if x != nil {
+		return x.Unverified
 	}
 	return 0
 }
@@ -11069,7 +11096,7 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\x0fusage_bucket_id\x18\x03 \x01(\x06R\rusageBucketId\x12\x1a\n" +
 	"\bdelivery\x18\x04 \x01(\bR\bdelivery\x12)\n" +
 	"\x10usage_partitions\x18\n" +
-	" \x01(\rR\x0fusagePartitions\"\x85\x04\n" +
+	" \x01(\rR\x0fusagePartitions\"\x9b\x04\n" +
 	"\x0eListHintsReply\x12-\n" +
 	"\x05hints\x18\x01 \x03(\v2\x17.starling.v1.HintStatusR\x05hints\x12&\n" +
 	"\x03lag\x18\x02 \x01(\v2\x14.starling.v1.NodeLagR\x03lag\x120\n" +
@@ -11082,7 +11109,8 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\bdelivery\x18\t \x01(\v2\x1b.starling.v1.DeliveryReportR\bdelivery\x12)\n" +
 	"\x04sick\x18\n" +
 	" \x03(\v2\x15.starling.v1.SickNodeR\x04sick\x12)\n" +
-	"\x10reaches_majority\x18\v \x01(\bR\x0freachesMajority\"\x90\x02\n" +
+	"\x10reaches_majority\x18\v \x01(\bR\x0freachesMajority\x12\x14\n" +
+	"\x05spare\x18\f \x01(\bR\x05spare\"\x90\x02\n" +
 	"\x0eDeliveryReport\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x10\n" +
 	"\x03gap\x18\x02 \x01(\x06R\x03gap\x12\x1d\n" +
@@ -11188,14 +11216,18 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\n" +
 	"archive_id\x18\x14 \x01(\fR\tarchiveId\x12\x1a\n" +
 	"\babsences\x18\x15 \x01(\fR\babsencesB\v\n" +
-	"\t_uploaded\"\xbe\x01\n" +
+	"\t_uploaded\"\xf6\x01\n" +
 	"\x10FullBackupReport\x12!\n" +
 	"\frequired_hlc\x18\x01 \x01(\x06R\vrequiredHlc\x12\x18\n" +
 	"\awritten\x18\x02 \x01(\rR\awritten\x12\x18\n" +
 	"\apending\x18\x03 \x01(\rR\apending\x12\x17\n" +
 	"\aend_hlc\x18\x04 \x01(\x06R\x06endHlc\x12\x18\n" +
 	"\aproblem\x18\x05 \x01(\tR\aproblem\x12 \n" +
-	"\vprovisional\x18\x06 \x01(\rR\vprovisional\"\xc9\x02\n" +
+	"\vprovisional\x18\x06 \x01(\rR\vprovisional\x12\x16\n" +
+	"\x06copied\x18\a \x01(\rR\x06copied\x12\x1e\n" +
+	"\n" +
+	"unverified\x18\b \x01(\rR\n" +
+	"unverified\"\xc9\x02\n" +
 	"\rRestoreReport\x12\x1b\n" +
 	"\tbucket_id\x18\x01 \x01(\x06R\bbucketId\x12\x19\n" +
 	"\x05epoch\x18\x02 \x01(\x04H\x00R\x05epoch\x88\x01\x01\x12\x1a\n" +

@@ -796,7 +796,11 @@ type FullBackupProgress struct {
 	Problem string `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`
 	// The number of written partitions whose backup is provisional, because nodes were down. They are
 	// backed up again when those nodes return or are removed.
-	Provisional   uint32 `protobuf:"varint,6,opt,name=provisional,proto3" json:"provisional,omitempty"`
+	Provisional uint32 `protobuf:"varint,6,opt,name=provisional,proto3" json:"provisional,omitempty"`
+	// The number of other partitions that have been copied, and wait for their upload.
+	Copied uint32 `protobuf:"varint,7,opt,name=copied,proto3" json:"copied,omitempty"`
+	// The number of partitions that cannot be copied until anti-entropy has verified their replicas.
+	Unverified    uint32 `protobuf:"varint,8,opt,name=unverified,proto3" json:"unverified,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -869,6 +873,20 @@ func (x *FullBackupProgress) GetProblem() string {
 func (x *FullBackupProgress) GetProvisional() uint32 {
 	if x != nil {
 		return x.Provisional
+	}
+	return 0
+}
+
+func (x *FullBackupProgress) GetCopied() uint32 {
+	if x != nil {
+		return x.Copied
+	}
+	return 0
+}
+
+func (x *FullBackupProgress) GetUnverified() uint32 {
+	if x != nil {
+		return x.Unverified
 	}
 	return 0
 }
@@ -3202,6 +3220,8 @@ type NodeStatus struct {
 	Flapping bool `protobuf:"varint,25,opt,name=flapping,proto3" json:"flapping,omitempty"`
 	// True if the last of those failures was a storage failure.
 	StorageFailed bool `protobuf:"varint,26,opt,name=storage_failed,json=storageFailed,proto3" json:"storage_failed,omitempty"`
+	// True if the node reports that it is not ready only because it is a spare.
+	Spare         bool `protobuf:"varint,27,opt,name=spare,proto3" json:"spare,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3418,6 +3438,13 @@ func (x *NodeStatus) GetStorageFailed() bool {
 	return false
 }
 
+func (x *NodeStatus) GetSpare() bool {
+	if x != nil {
+		return x.Spare
+	}
+	return false
+}
+
 // NodeSecurity describes a node's effective security settings and its certificates.
 type NodeSecurity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3448,9 +3475,12 @@ type NodeSecurity struct {
 	// The audience that signed tokens (JWTs) must name. Empty if the node accepts no such tokens.
 	OidcAudience string `protobuf:"bytes,11,opt,name=oidc_audience,json=oidcAudience,proto3" json:"oidc_audience,omitempty"`
 	// Why the node failed to refresh the keys of an issuer, or those of `--oidc-keys`.
-	OidcProblems  []string `protobuf:"bytes,12,rep,name=oidc_problems,json=oidcProblems,proto3" json:"oidc_problems,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	OidcProblems []string `protobuf:"bytes,12,rep,name=oidc_problems,json=oidcProblems,proto3" json:"oidc_problems,omitempty"`
+	// The other settings that must be equal on all nodes, by name. A setting that does not apply to the
+	// node is absent. Keys and lists of addresses appear as fingerprints. Empty in release 0.8.
+	SharedSettings map[string]string `protobuf:"bytes,20,rep,name=shared_settings,json=sharedSettings,proto3" json:"shared_settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NodeSecurity) Reset() {
@@ -3563,6 +3593,13 @@ func (x *NodeSecurity) GetOidcAudience() string {
 func (x *NodeSecurity) GetOidcProblems() []string {
 	if x != nil {
 		return x.OidcProblems
+	}
+	return nil
+}
+
+func (x *NodeSecurity) GetSharedSettings() map[string]string {
+	if x != nil {
+		return x.SharedSettings
 	}
 	return nil
 }
@@ -6739,7 +6776,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\vprovisional\x18\x06 \x03(\v2\x16.starling.v1.TimeRangeR\vprovisional\"?\n" +
 	"\tTimeRange\x12\x17\n" +
 	"\afrom_ms\x18\x01 \x01(\x03R\x06fromMs\x12\x19\n" +
-	"\buntil_ms\x18\x02 \x01(\x03R\auntilMs\"\xc1\x01\n" +
+	"\buntil_ms\x18\x02 \x01(\x03R\auntilMs\"\xf9\x01\n" +
 	"\x12FullBackupProgress\x12!\n" +
 	"\frequested_ms\x18\x01 \x01(\x03R\vrequestedMs\x12\x18\n" +
 	"\awritten\x18\x02 \x01(\rR\awritten\x12\x1e\n" +
@@ -6748,7 +6785,11 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"partitions\x12\x12\n" +
 	"\x04done\x18\x04 \x01(\bR\x04done\x12\x18\n" +
 	"\aproblem\x18\x05 \x01(\tR\aproblem\x12 \n" +
-	"\vprovisional\x18\x06 \x01(\rR\vprovisional\"\x18\n" +
+	"\vprovisional\x18\x06 \x01(\rR\vprovisional\x12\x16\n" +
+	"\x06copied\x18\a \x01(\rR\x06copied\x12\x1e\n" +
+	"\n" +
+	"unverified\x18\b \x01(\rR\n" +
+	"unverified\"\x18\n" +
 	"\x16StartFullBackupRequest\"<\n" +
 	"\x17StartFullBackupResponse\x12!\n" +
 	"\frequested_ms\x18\x01 \x01(\x03R\vrequestedMs\"s\n" +
@@ -6933,7 +6974,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x0esafe_before_ms\x18\x03 \x01(\x03R\fsafeBeforeMs\x12\"\n" +
 	"\funreplicated\x18\x04 \x01(\bR\funreplicated\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x15\n" +
-	"\x06rpo_ms\x18\x06 \x01(\x03R\x05rpoMs\"\xe7\x06\n" +
+	"\x06rpo_ms\x18\x06 \x01(\x03R\x05rpoMs\"\xfd\x06\n" +
 	"\n" +
 	"NodeStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
@@ -6967,7 +7008,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\bsecurity\x18\x17 \x01(\v2\x19.starling.v1.NodeSecurityR\bsecurity\x12'\n" +
 	"\x0frecent_failures\x18\x18 \x01(\rR\x0erecentFailures\x12\x1a\n" +
 	"\bflapping\x18\x19 \x01(\bR\bflapping\x12%\n" +
-	"\x0estorage_failed\x18\x1a \x01(\bR\rstorageFailed\"\xb3\x03\n" +
+	"\x0estorage_failed\x18\x1a \x01(\bR\rstorageFailed\x12\x14\n" +
+	"\x05spare\x18\x1b \x01(\bR\x05spare\"\xce\x04\n" +
 	"\fNodeSecurity\x12\x10\n" +
 	"\x03tls\x18\x01 \x01(\tR\x03tls\x12\x1d\n" +
 	"\n" +
@@ -6983,7 +7025,11 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x14data_key_fingerprint\x18\n" +
 	" \x01(\tR\x12dataKeyFingerprint\x12#\n" +
 	"\roidc_audience\x18\v \x01(\tR\foidcAudience\x12#\n" +
-	"\roidc_problems\x18\f \x03(\tR\foidcProblems\"\xd9\b\n" +
+	"\roidc_problems\x18\f \x03(\tR\foidcProblems\x12V\n" +
+	"\x0fshared_settings\x18\x14 \x03(\v2-.starling.v1.NodeSecurity.SharedSettingsEntryR\x0esharedSettings\x1aA\n" +
+	"\x13SharedSettingsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd9\b\n" +
 	"\fNodeTroubles\x12!\n" +
 	"\findex_builds\x18( \x01(\rR\vindexBuilds\x12/\n" +
 	"\x06limits\x18- \x03(\v2\x17.starling.v1.LimitUsageR\x06limits\x12\x12\n" +
@@ -7360,7 +7406,7 @@ func file_starling_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 78)
+var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 79)
 var file_starling_v1_cluster_proto_goTypes = []any{
 	(TaskState)(0),                    // 0: starling.v1.TaskState
 	(Liveness)(0),                     // 1: starling.v1.Liveness
@@ -7441,89 +7487,90 @@ var file_starling_v1_cluster_proto_goTypes = []any{
 	(*ListBucketsResponse)(nil),       // 76: starling.v1.ListBucketsResponse
 	(*DropBucketRequest)(nil),         // 77: starling.v1.DropBucketRequest
 	(*DropBucketResponse)(nil),        // 78: starling.v1.DropBucketResponse
-	nil,                               // 79: starling.v1.Bucket.DatacentersEntry
-	nil,                               // 80: starling.v1.Bucket.NextDatacentersEntry
-	nil,                               // 81: starling.v1.BucketDefaults.DatacentersEntry
-	(*Drill)(nil),                     // 82: starling.v1.Drill
-	(*CrossedLoss)(nil),               // 83: starling.v1.CrossedLoss
-	(*ItemAddress)(nil),               // 84: starling.v1.ItemAddress
-	(*SelfHealingStatus)(nil),         // 85: starling.v1.SelfHealingStatus
-	(*BlockedRebalance)(nil),          // 86: starling.v1.BlockedRebalance
-	(*HealingForecast)(nil),           // 87: starling.v1.HealingForecast
-	(*Consistency)(nil),               // 88: starling.v1.Consistency
-	(ConflictPolicy)(0),               // 89: starling.v1.ConflictPolicy
-	(Durability)(0),                   // 90: starling.v1.Durability
-	(*Index)(nil),                     // 91: starling.v1.Index
-	(*TimeToLive)(nil),                // 92: starling.v1.TimeToLive
-	(*StageChangesRequest)(nil),       // 93: starling.v1.StageChangesRequest
-	(*PlanChangesRequest)(nil),        // 94: starling.v1.PlanChangesRequest
-	(*ApplyChangesRequest)(nil),       // 95: starling.v1.ApplyChangesRequest
-	(*AbortMoveRequest)(nil),          // 96: starling.v1.AbortMoveRequest
-	(*SkipNodesRequest)(nil),          // 97: starling.v1.SkipNodesRequest
-	(*RecoverRequest)(nil),            // 98: starling.v1.RecoverRequest
-	(*SetSelfHealingRequest)(nil),     // 99: starling.v1.SetSelfHealingRequest
-	(*StartUndoRequest)(nil),          // 100: starling.v1.StartUndoRequest
-	(*StartItemUndoRequest)(nil),      // 101: starling.v1.StartItemUndoRequest
-	(*ListUndoItemsRequest)(nil),      // 102: starling.v1.ListUndoItemsRequest
-	(*RecordDrillRequest)(nil),        // 103: starling.v1.RecordDrillRequest
-	(*DisturbRequest)(nil),            // 104: starling.v1.DisturbRequest
-	(*ListDrillsRequest)(nil),         // 105: starling.v1.ListDrillsRequest
-	(*DescribeRingRequest)(nil),       // 106: starling.v1.DescribeRingRequest
-	(*ChangeRightsRequest)(nil),       // 107: starling.v1.ChangeRightsRequest
-	(*ListRightsRequest)(nil),         // 108: starling.v1.ListRightsRequest
-	(*ChangeKeysRequest)(nil),         // 109: starling.v1.ChangeKeysRequest
-	(*LoginRequest)(nil),              // 110: starling.v1.LoginRequest
-	(*CreateTokenRequest)(nil),        // 111: starling.v1.CreateTokenRequest
-	(*RevokeTokenRequest)(nil),        // 112: starling.v1.RevokeTokenRequest
-	(*SetPasswordRequest)(nil),        // 113: starling.v1.SetPasswordRequest
-	(*SignRequest)(nil),               // 114: starling.v1.SignRequest
-	(*ListSlowRequestsRequest)(nil),   // 115: starling.v1.ListSlowRequestsRequest
-	(*GetActivityRequest)(nil),        // 116: starling.v1.GetActivityRequest
-	(*TopRequest)(nil),                // 117: starling.v1.TopRequest
-	(*SetUserQuotaRequest)(nil),       // 118: starling.v1.SetUserQuotaRequest
-	(*ListUserQuotasRequest)(nil),     // 119: starling.v1.ListUserQuotasRequest
-	(*StageChangesResponse)(nil),      // 120: starling.v1.StageChangesResponse
-	(*PlanChangesResponse)(nil),       // 121: starling.v1.PlanChangesResponse
-	(*ApplyChangesResponse)(nil),      // 122: starling.v1.ApplyChangesResponse
-	(*AbortMoveResponse)(nil),         // 123: starling.v1.AbortMoveResponse
-	(*SkipNodesResponse)(nil),         // 124: starling.v1.SkipNodesResponse
-	(*RecoverResponse)(nil),           // 125: starling.v1.RecoverResponse
-	(*SetSelfHealingResponse)(nil),    // 126: starling.v1.SetSelfHealingResponse
-	(*ListUndoItemsResponse)(nil),     // 127: starling.v1.ListUndoItemsResponse
-	(*RecordDrillResponse)(nil),       // 128: starling.v1.RecordDrillResponse
-	(*DisturbResponse)(nil),           // 129: starling.v1.DisturbResponse
-	(*ListDrillsResponse)(nil),        // 130: starling.v1.ListDrillsResponse
-	(*DescribeRingResponse)(nil),      // 131: starling.v1.DescribeRingResponse
-	(*ChangeRightsResponse)(nil),      // 132: starling.v1.ChangeRightsResponse
-	(*ListRightsResponse)(nil),        // 133: starling.v1.ListRightsResponse
-	(*ChangeKeysResponse)(nil),        // 134: starling.v1.ChangeKeysResponse
-	(*LoginResponse)(nil),             // 135: starling.v1.LoginResponse
-	(*CreateTokenResponse)(nil),       // 136: starling.v1.CreateTokenResponse
-	(*RevokeTokenResponse)(nil),       // 137: starling.v1.RevokeTokenResponse
-	(*SetPasswordResponse)(nil),       // 138: starling.v1.SetPasswordResponse
-	(*SignResponse)(nil),              // 139: starling.v1.SignResponse
-	(*ListSlowRequestsResponse)(nil),  // 140: starling.v1.ListSlowRequestsResponse
-	(*GetActivityResponse)(nil),       // 141: starling.v1.GetActivityResponse
-	(*TopResponse)(nil),               // 142: starling.v1.TopResponse
-	(*SetUserQuotaResponse)(nil),      // 143: starling.v1.SetUserQuotaResponse
-	(*ListUserQuotasResponse)(nil),    // 144: starling.v1.ListUserQuotasResponse
+	nil,                               // 79: starling.v1.NodeSecurity.SharedSettingsEntry
+	nil,                               // 80: starling.v1.Bucket.DatacentersEntry
+	nil,                               // 81: starling.v1.Bucket.NextDatacentersEntry
+	nil,                               // 82: starling.v1.BucketDefaults.DatacentersEntry
+	(*Drill)(nil),                     // 83: starling.v1.Drill
+	(*CrossedLoss)(nil),               // 84: starling.v1.CrossedLoss
+	(*ItemAddress)(nil),               // 85: starling.v1.ItemAddress
+	(*SelfHealingStatus)(nil),         // 86: starling.v1.SelfHealingStatus
+	(*BlockedRebalance)(nil),          // 87: starling.v1.BlockedRebalance
+	(*HealingForecast)(nil),           // 88: starling.v1.HealingForecast
+	(*Consistency)(nil),               // 89: starling.v1.Consistency
+	(ConflictPolicy)(0),               // 90: starling.v1.ConflictPolicy
+	(Durability)(0),                   // 91: starling.v1.Durability
+	(*Index)(nil),                     // 92: starling.v1.Index
+	(*TimeToLive)(nil),                // 93: starling.v1.TimeToLive
+	(*StageChangesRequest)(nil),       // 94: starling.v1.StageChangesRequest
+	(*PlanChangesRequest)(nil),        // 95: starling.v1.PlanChangesRequest
+	(*ApplyChangesRequest)(nil),       // 96: starling.v1.ApplyChangesRequest
+	(*AbortMoveRequest)(nil),          // 97: starling.v1.AbortMoveRequest
+	(*SkipNodesRequest)(nil),          // 98: starling.v1.SkipNodesRequest
+	(*RecoverRequest)(nil),            // 99: starling.v1.RecoverRequest
+	(*SetSelfHealingRequest)(nil),     // 100: starling.v1.SetSelfHealingRequest
+	(*StartUndoRequest)(nil),          // 101: starling.v1.StartUndoRequest
+	(*StartItemUndoRequest)(nil),      // 102: starling.v1.StartItemUndoRequest
+	(*ListUndoItemsRequest)(nil),      // 103: starling.v1.ListUndoItemsRequest
+	(*RecordDrillRequest)(nil),        // 104: starling.v1.RecordDrillRequest
+	(*DisturbRequest)(nil),            // 105: starling.v1.DisturbRequest
+	(*ListDrillsRequest)(nil),         // 106: starling.v1.ListDrillsRequest
+	(*DescribeRingRequest)(nil),       // 107: starling.v1.DescribeRingRequest
+	(*ChangeRightsRequest)(nil),       // 108: starling.v1.ChangeRightsRequest
+	(*ListRightsRequest)(nil),         // 109: starling.v1.ListRightsRequest
+	(*ChangeKeysRequest)(nil),         // 110: starling.v1.ChangeKeysRequest
+	(*LoginRequest)(nil),              // 111: starling.v1.LoginRequest
+	(*CreateTokenRequest)(nil),        // 112: starling.v1.CreateTokenRequest
+	(*RevokeTokenRequest)(nil),        // 113: starling.v1.RevokeTokenRequest
+	(*SetPasswordRequest)(nil),        // 114: starling.v1.SetPasswordRequest
+	(*SignRequest)(nil),               // 115: starling.v1.SignRequest
+	(*ListSlowRequestsRequest)(nil),   // 116: starling.v1.ListSlowRequestsRequest
+	(*GetActivityRequest)(nil),        // 117: starling.v1.GetActivityRequest
+	(*TopRequest)(nil),                // 118: starling.v1.TopRequest
+	(*SetUserQuotaRequest)(nil),       // 119: starling.v1.SetUserQuotaRequest
+	(*ListUserQuotasRequest)(nil),     // 120: starling.v1.ListUserQuotasRequest
+	(*StageChangesResponse)(nil),      // 121: starling.v1.StageChangesResponse
+	(*PlanChangesResponse)(nil),       // 122: starling.v1.PlanChangesResponse
+	(*ApplyChangesResponse)(nil),      // 123: starling.v1.ApplyChangesResponse
+	(*AbortMoveResponse)(nil),         // 124: starling.v1.AbortMoveResponse
+	(*SkipNodesResponse)(nil),         // 125: starling.v1.SkipNodesResponse
+	(*RecoverResponse)(nil),           // 126: starling.v1.RecoverResponse
+	(*SetSelfHealingResponse)(nil),    // 127: starling.v1.SetSelfHealingResponse
+	(*ListUndoItemsResponse)(nil),     // 128: starling.v1.ListUndoItemsResponse
+	(*RecordDrillResponse)(nil),       // 129: starling.v1.RecordDrillResponse
+	(*DisturbResponse)(nil),           // 130: starling.v1.DisturbResponse
+	(*ListDrillsResponse)(nil),        // 131: starling.v1.ListDrillsResponse
+	(*DescribeRingResponse)(nil),      // 132: starling.v1.DescribeRingResponse
+	(*ChangeRightsResponse)(nil),      // 133: starling.v1.ChangeRightsResponse
+	(*ListRightsResponse)(nil),        // 134: starling.v1.ListRightsResponse
+	(*ChangeKeysResponse)(nil),        // 135: starling.v1.ChangeKeysResponse
+	(*LoginResponse)(nil),             // 136: starling.v1.LoginResponse
+	(*CreateTokenResponse)(nil),       // 137: starling.v1.CreateTokenResponse
+	(*RevokeTokenResponse)(nil),       // 138: starling.v1.RevokeTokenResponse
+	(*SetPasswordResponse)(nil),       // 139: starling.v1.SetPasswordResponse
+	(*SignResponse)(nil),              // 140: starling.v1.SignResponse
+	(*ListSlowRequestsResponse)(nil),  // 141: starling.v1.ListSlowRequestsResponse
+	(*GetActivityResponse)(nil),       // 142: starling.v1.GetActivityResponse
+	(*TopResponse)(nil),               // 143: starling.v1.TopResponse
+	(*SetUserQuotaResponse)(nil),      // 144: starling.v1.SetUserQuotaResponse
+	(*ListUserQuotasResponse)(nil),    // 145: starling.v1.ListUserQuotasResponse
 }
 var file_starling_v1_cluster_proto_depIdxs = []int32{
 	16,  // 0: starling.v1.DescribeArchiveResponse.nodes:type_name -> starling.v1.NodeArchive
 	15,  // 1: starling.v1.DescribeArchiveResponse.restores:type_name -> starling.v1.RestoreProgress
 	14,  // 2: starling.v1.DescribeArchiveResponse.wishes:type_name -> starling.v1.RecoveryWish
-	82,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
+	83,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
 	9,   // 4: starling.v1.DescribeArchiveResponse.check:type_name -> starling.v1.ArchiveCheck
 	11,  // 5: starling.v1.DescribeArchiveResponse.full_backup:type_name -> starling.v1.FullBackupProgress
 	8,   // 6: starling.v1.DescribeArchiveResponse.pending_recovery:type_name -> starling.v1.PendingRecovery
 	10,  // 7: starling.v1.ArchiveCheck.restorable:type_name -> starling.v1.TimeRange
 	10,  // 8: starling.v1.ArchiveCheck.provisional:type_name -> starling.v1.TimeRange
 	63,  // 9: starling.v1.RestoreBucketResponse.bucket:type_name -> starling.v1.Bucket
-	83,  // 10: starling.v1.RestoreBucketResponse.losses:type_name -> starling.v1.CrossedLoss
+	84,  // 10: starling.v1.RestoreBucketResponse.losses:type_name -> starling.v1.CrossedLoss
 	18,  // 11: starling.v1.RestoreClusterResponse.buckets:type_name -> starling.v1.RestoreBucketResponse
 	30,  // 12: starling.v1.StartRepairResponse.task:type_name -> starling.v1.Task
 	30,  // 13: starling.v1.StartUndoResponse.task:type_name -> starling.v1.Task
-	83,  // 14: starling.v1.StartUndoResponse.losses:type_name -> starling.v1.CrossedLoss
+	84,  // 14: starling.v1.StartUndoResponse.losses:type_name -> starling.v1.CrossedLoss
 	30,  // 15: starling.v1.ListTasksResponse.tasks:type_name -> starling.v1.Task
 	30,  // 16: starling.v1.GetTaskResponse.task:type_name -> starling.v1.Task
 	30,  // 17: starling.v1.CancelTaskResponse.task:type_name -> starling.v1.Task
@@ -7532,160 +7579,161 @@ var file_starling_v1_cluster_proto_depIdxs = []int32{
 	32,  // 20: starling.v1.Task.counters:type_name -> starling.v1.TaskCounter
 	33,  // 21: starling.v1.Task.parts:type_name -> starling.v1.TaskPart
 	32,  // 22: starling.v1.TaskPart.counters:type_name -> starling.v1.TaskCounter
-	84,  // 23: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
+	85,  // 23: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
 	40,  // 24: starling.v1.StatusResponse.nodes:type_name -> starling.v1.NodeStatus
 	53,  // 25: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
 	39,  // 26: starling.v1.StatusResponse.replication:type_name -> starling.v1.ReplicationLag
 	38,  // 27: starling.v1.StatusResponse.partition_health:type_name -> starling.v1.PartitionHealth
-	85,  // 28: starling.v1.StatusResponse.self_healing:type_name -> starling.v1.SelfHealingStatus
-	86,  // 29: starling.v1.StatusResponse.blocked_rebalance:type_name -> starling.v1.BlockedRebalance
-	87,  // 30: starling.v1.StatusResponse.healing_forecast:type_name -> starling.v1.HealingForecast
+	86,  // 28: starling.v1.StatusResponse.self_healing:type_name -> starling.v1.SelfHealingStatus
+	87,  // 29: starling.v1.StatusResponse.blocked_rebalance:type_name -> starling.v1.BlockedRebalance
+	88,  // 30: starling.v1.StatusResponse.healing_forecast:type_name -> starling.v1.HealingForecast
 	1,   // 31: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
 	49,  // 32: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
 	42,  // 33: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
 	41,  // 34: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
-	43,  // 35: starling.v1.NodeTroubles.limits:type_name -> starling.v1.LimitUsage
-	47,  // 36: starling.v1.NodeTroubles.disk_forecast:type_name -> starling.v1.DiskForecast
-	44,  // 37: starling.v1.NodeTroubles.links:type_name -> starling.v1.LinkTrouble
-	45,  // 38: starling.v1.NodeTroubles.expiring_tokens:type_name -> starling.v1.ExpiringToken
-	46,  // 39: starling.v1.NodeTroubles.throttled_users:type_name -> starling.v1.ThrottledUser
-	1,   // 40: starling.v1.LinkTrouble.liveness:type_name -> starling.v1.Liveness
-	48,  // 41: starling.v1.DiskForecast.buckets:type_name -> starling.v1.BucketGrowth
-	2,   // 42: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
-	52,  // 43: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
-	53,  // 44: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
-	50,  // 45: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
-	51,  // 46: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
-	2,   // 47: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
-	3,   // 48: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
-	56,  // 49: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
-	63,  // 50: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
-	68,  // 51: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
-	65,  // 52: starling.v1.RingResponse.bucket_limits:type_name -> starling.v1.BucketLimit
-	1,   // 53: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
-	59,  // 54: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
-	1,   // 55: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
-	62,  // 56: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
-	88,  // 57: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
-	88,  // 58: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
-	89,  // 59: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
-	90,  // 60: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
-	79,  // 61: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
-	80,  // 62: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
-	91,  // 63: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
-	64,  // 64: starling.v1.Bucket.quota:type_name -> starling.v1.QuotaUse
-	65,  // 65: starling.v1.SetBucketLimitResponse.limit:type_name -> starling.v1.BucketLimit
-	81,  // 66: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
-	88,  // 67: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
-	88,  // 68: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
-	68,  // 69: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
-	63,  // 70: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
-	63,  // 71: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
-	88,  // 72: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
-	88,  // 73: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
-	90,  // 74: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
-	92,  // 75: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
-	63,  // 76: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
-	63,  // 77: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
-	36,  // 78: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
-	54,  // 79: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
-	57,  // 80: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
-	60,  // 81: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
-	71,  // 82: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
-	73,  // 83: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
-	69,  // 84: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
-	66,  // 85: starling.v1.Cluster.SetBucketLimit:input_type -> starling.v1.SetBucketLimitRequest
-	75,  // 86: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
-	77,  // 87: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
-	34,  // 88: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
-	21,  // 89: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
-	24,  // 90: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
-	26,  // 91: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
-	28,  // 92: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
-	93,  // 93: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
-	94,  // 94: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
-	95,  // 95: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
-	96,  // 96: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
-	97,  // 97: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
-	98,  // 98: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
-	99,  // 99: starling.v1.Cluster.SetSelfHealing:input_type -> starling.v1.SetSelfHealingRequest
-	4,   // 100: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
-	6,   // 101: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
-	12,  // 102: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
-	17,  // 103: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
-	19,  // 104: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
-	100, // 105: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
-	101, // 106: starling.v1.Cluster.StartItemUndo:input_type -> starling.v1.StartItemUndoRequest
-	102, // 107: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
-	103, // 108: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
-	104, // 109: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
-	105, // 110: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
-	106, // 111: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
-	107, // 112: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
-	108, // 113: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
-	109, // 114: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
-	110, // 115: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
-	111, // 116: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
-	112, // 117: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
-	113, // 118: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
-	114, // 119: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
-	115, // 120: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
-	116, // 121: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
-	117, // 122: starling.v1.Cluster.Top:input_type -> starling.v1.TopRequest
-	118, // 123: starling.v1.Cluster.SetUserQuota:input_type -> starling.v1.SetUserQuotaRequest
-	119, // 124: starling.v1.Cluster.ListUserQuotas:input_type -> starling.v1.ListUserQuotasRequest
-	37,  // 125: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
-	55,  // 126: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
-	58,  // 127: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
-	61,  // 128: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
-	72,  // 129: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
-	74,  // 130: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
-	70,  // 131: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
-	67,  // 132: starling.v1.Cluster.SetBucketLimit:output_type -> starling.v1.SetBucketLimitResponse
-	76,  // 133: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
-	78,  // 134: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
-	35,  // 135: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
-	22,  // 136: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
-	25,  // 137: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
-	27,  // 138: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
-	29,  // 139: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
-	120, // 140: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
-	121, // 141: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
-	122, // 142: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
-	123, // 143: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
-	124, // 144: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
-	125, // 145: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
-	126, // 146: starling.v1.Cluster.SetSelfHealing:output_type -> starling.v1.SetSelfHealingResponse
-	5,   // 147: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
-	7,   // 148: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
-	13,  // 149: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
-	18,  // 150: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
-	20,  // 151: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
-	23,  // 152: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
-	23,  // 153: starling.v1.Cluster.StartItemUndo:output_type -> starling.v1.StartUndoResponse
-	127, // 154: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
-	128, // 155: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
-	129, // 156: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
-	130, // 157: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
-	131, // 158: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
-	132, // 159: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
-	133, // 160: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
-	134, // 161: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
-	135, // 162: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
-	136, // 163: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
-	137, // 164: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
-	138, // 165: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
-	139, // 166: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
-	140, // 167: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
-	141, // 168: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
-	142, // 169: starling.v1.Cluster.Top:output_type -> starling.v1.TopResponse
-	143, // 170: starling.v1.Cluster.SetUserQuota:output_type -> starling.v1.SetUserQuotaResponse
-	144, // 171: starling.v1.Cluster.ListUserQuotas:output_type -> starling.v1.ListUserQuotasResponse
-	125, // [125:172] is the sub-list for method output_type
-	78,  // [78:125] is the sub-list for method input_type
-	78,  // [78:78] is the sub-list for extension type_name
-	78,  // [78:78] is the sub-list for extension extendee
-	0,   // [0:78] is the sub-list for field type_name
+	79,  // 35: starling.v1.NodeSecurity.shared_settings:type_name -> starling.v1.NodeSecurity.SharedSettingsEntry
+	43,  // 36: starling.v1.NodeTroubles.limits:type_name -> starling.v1.LimitUsage
+	47,  // 37: starling.v1.NodeTroubles.disk_forecast:type_name -> starling.v1.DiskForecast
+	44,  // 38: starling.v1.NodeTroubles.links:type_name -> starling.v1.LinkTrouble
+	45,  // 39: starling.v1.NodeTroubles.expiring_tokens:type_name -> starling.v1.ExpiringToken
+	46,  // 40: starling.v1.NodeTroubles.throttled_users:type_name -> starling.v1.ThrottledUser
+	1,   // 41: starling.v1.LinkTrouble.liveness:type_name -> starling.v1.Liveness
+	48,  // 42: starling.v1.DiskForecast.buckets:type_name -> starling.v1.BucketGrowth
+	2,   // 43: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
+	52,  // 44: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
+	53,  // 45: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
+	50,  // 46: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
+	51,  // 47: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
+	2,   // 48: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
+	3,   // 49: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
+	56,  // 50: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
+	63,  // 51: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
+	68,  // 52: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
+	65,  // 53: starling.v1.RingResponse.bucket_limits:type_name -> starling.v1.BucketLimit
+	1,   // 54: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
+	59,  // 55: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
+	1,   // 56: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
+	62,  // 57: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
+	89,  // 58: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
+	89,  // 59: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
+	90,  // 60: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
+	91,  // 61: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
+	80,  // 62: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
+	81,  // 63: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
+	92,  // 64: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
+	64,  // 65: starling.v1.Bucket.quota:type_name -> starling.v1.QuotaUse
+	65,  // 66: starling.v1.SetBucketLimitResponse.limit:type_name -> starling.v1.BucketLimit
+	82,  // 67: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
+	89,  // 68: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
+	89,  // 69: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
+	68,  // 70: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
+	63,  // 71: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
+	63,  // 72: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
+	89,  // 73: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
+	89,  // 74: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
+	91,  // 75: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
+	93,  // 76: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
+	63,  // 77: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
+	63,  // 78: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
+	36,  // 79: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
+	54,  // 80: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
+	57,  // 81: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
+	60,  // 82: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
+	71,  // 83: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
+	73,  // 84: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
+	69,  // 85: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
+	66,  // 86: starling.v1.Cluster.SetBucketLimit:input_type -> starling.v1.SetBucketLimitRequest
+	75,  // 87: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
+	77,  // 88: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
+	34,  // 89: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
+	21,  // 90: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
+	24,  // 91: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
+	26,  // 92: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
+	28,  // 93: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
+	94,  // 94: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
+	95,  // 95: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
+	96,  // 96: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
+	97,  // 97: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
+	98,  // 98: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
+	99,  // 99: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
+	100, // 100: starling.v1.Cluster.SetSelfHealing:input_type -> starling.v1.SetSelfHealingRequest
+	4,   // 101: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
+	6,   // 102: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
+	12,  // 103: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
+	17,  // 104: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
+	19,  // 105: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
+	101, // 106: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
+	102, // 107: starling.v1.Cluster.StartItemUndo:input_type -> starling.v1.StartItemUndoRequest
+	103, // 108: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
+	104, // 109: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
+	105, // 110: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
+	106, // 111: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
+	107, // 112: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
+	108, // 113: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
+	109, // 114: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
+	110, // 115: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
+	111, // 116: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
+	112, // 117: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
+	113, // 118: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
+	114, // 119: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
+	115, // 120: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
+	116, // 121: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
+	117, // 122: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
+	118, // 123: starling.v1.Cluster.Top:input_type -> starling.v1.TopRequest
+	119, // 124: starling.v1.Cluster.SetUserQuota:input_type -> starling.v1.SetUserQuotaRequest
+	120, // 125: starling.v1.Cluster.ListUserQuotas:input_type -> starling.v1.ListUserQuotasRequest
+	37,  // 126: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
+	55,  // 127: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
+	58,  // 128: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
+	61,  // 129: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
+	72,  // 130: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
+	74,  // 131: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
+	70,  // 132: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
+	67,  // 133: starling.v1.Cluster.SetBucketLimit:output_type -> starling.v1.SetBucketLimitResponse
+	76,  // 134: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
+	78,  // 135: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
+	35,  // 136: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
+	22,  // 137: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
+	25,  // 138: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
+	27,  // 139: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
+	29,  // 140: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
+	121, // 141: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
+	122, // 142: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
+	123, // 143: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
+	124, // 144: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
+	125, // 145: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
+	126, // 146: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
+	127, // 147: starling.v1.Cluster.SetSelfHealing:output_type -> starling.v1.SetSelfHealingResponse
+	5,   // 148: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
+	7,   // 149: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
+	13,  // 150: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
+	18,  // 151: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
+	20,  // 152: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
+	23,  // 153: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
+	23,  // 154: starling.v1.Cluster.StartItemUndo:output_type -> starling.v1.StartUndoResponse
+	128, // 155: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
+	129, // 156: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
+	130, // 157: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
+	131, // 158: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
+	132, // 159: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
+	133, // 160: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
+	134, // 161: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
+	135, // 162: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
+	136, // 163: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
+	137, // 164: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
+	138, // 165: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
+	139, // 166: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
+	140, // 167: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
+	141, // 168: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
+	142, // 169: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
+	143, // 170: starling.v1.Cluster.Top:output_type -> starling.v1.TopResponse
+	144, // 171: starling.v1.Cluster.SetUserQuota:output_type -> starling.v1.SetUserQuotaResponse
+	145, // 172: starling.v1.Cluster.ListUserQuotas:output_type -> starling.v1.ListUserQuotasResponse
+	126, // [126:173] is the sub-list for method output_type
+	79,  // [79:126] is the sub-list for method input_type
+	79,  // [79:79] is the sub-list for extension type_name
+	79,  // [79:79] is the sub-list for extension extendee
+	0,   // [0:79] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_cluster_proto_init() }
@@ -7717,7 +7765,7 @@ func file_starling_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_cluster_proto_rawDesc), len(file_starling_v1_cluster_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   78,
+			NumMessages:   79,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
