@@ -128,7 +128,7 @@ func (f *fullBackupRunner) run(ctx context.Context) {
 			}); len(untried) > 0 {
 				due = untried
 			}
-			f.publishProgress(records, nil)
+			f.publishProgress(records, minWatermark, nil)
 			err = f.backUpPartitions(ctx, number+1, due, provisional, records)
 			number++
 			// Skip a failed partition for a while, so that it does not block the others.
@@ -141,7 +141,7 @@ func (f *fullBackupRunner) run(ctx context.Context) {
 			failure = err
 			retrylog.Warn(f.opts.Log, "full backup failed; will retry", "error", err)
 		}
-		if report := f.publishProgress(records, failure); report.GetPending() == 0 {
+		if report := f.publishProgress(records, minWatermark, failure); report.GetPending() == 0 {
 			failure = nil
 			f.logIfFinished(records, report)
 		} else if err == nil && boundaryAge(f.opts.Clock, requested) < time.Minute {
@@ -204,13 +204,18 @@ func (f *fullBackupRunner) awaitingWatermark(
 	if !archiving.Enabled || archiving.FullBackupRequestedAt != requested {
 		return waiting, causal.MaxHLC
 	}
-	logFrom = max(fullBackupRequiredAt(archiving), f.archiver.lastOverflowEnd(), minWatermark)
+	logFrom = f.unbrokenLogStart(archiving, minWatermark)
 	waiting = f.opts.Rounds.Assignment()
 	waiting.Partitions = slices.DeleteFunc(waiting.Partitions, func(p antientropy.RoundParticipants) bool {
 		return f.lastBackup(records, p.GroupPartition).isUpToDate(archiving) ||
 			f.watermarks(p.GroupPartition).LowWatermark > logFrom
 	})
 	return waiting, logFrom
+}
+
+// unbrokenLogStart returns the time that a partition's low watermark must pass before its required full backup.
+func (f *fullBackupRunner) unbrokenLogStart(archiving metadata.ArchivingState, minWatermark causal.HLC) causal.HLC {
+	return max(fullBackupRequiredAt(archiving), f.archiver.lastOverflowEnd(), minWatermark)
 }
 
 // watermarks returns the current watermarks of this node's replica of partition p.
@@ -246,6 +251,9 @@ func (f *fullBackupRunner) backUpPartitions(
 				return &partitionError{due[i], err}
 			}
 			backups = append(backups, backup)
+			if backup.done {
+				f.publishCopied(records, due[i])
+			}
 		}
 		return nil
 	})

@@ -3,6 +3,7 @@ package backupcmd
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -83,8 +84,26 @@ func awaitFullBackup(ctx context.Context, env *cmdenv.Env, c *client.Client, req
 			bar.Notef("The full backup is waiting: %s.", humanize.Printable([]byte(problem)))
 			reported = problem
 		}
-		bar.Update(int64(p.Written), int64(p.Partitions), fmt.Sprintf("%d of %d partitions", p.Written, p.Partitions))
+		// The copy and the upload each count as half of a partition's work.
+		bar.Update(int64(2*p.Written+p.Copied), int64(2*p.Partitions),
+			fmt.Sprintf("%d of %d partitions", p.Written, p.Partitions)+describePending(p))
 	}
+}
+
+// describePending says what is happening to the partitions that are not written yet. It returns "", or a text in
+// parentheses with a leading space.
+func describePending(p *client.FullBackupProgress) string {
+	var parts []string
+	if p.Copied > 0 {
+		parts = append(parts, fmt.Sprintf("%d more copied for upload", p.Copied))
+	}
+	if p.Unverified > 0 {
+		parts = append(parts, fmt.Sprintf("%d waiting for anti-entropy", p.Unverified))
+	}
+	if len(parts) == 0 {
+		return ""
+	}
+	return " (" + strings.Join(parts, ", ") + ")"
 }
 
 // fullBackupProblem returns the reason why the full backup is delayed, or "" if none is known.

@@ -113,8 +113,8 @@ func showArchiveStatus(env *cmdenv.Env, archive *client.Archive) {
 		line(l[0], "%s", humanize.Printable([]byte(l[1])))
 	}
 	if p := archive.FullBackup; p != nil && !p.Done {
-		line("full", "%d of %d partitions backed up since %s", p.Written, p.Partitions,
-			render.FormatTimeSeconds(p.Requested))
+		line("full", "%d of %d partitions backed up since %s%s", p.Written, p.Partitions,
+			render.FormatTimeSeconds(p.Requested), describePending(p))
 		if p.Problem != "" {
 			line("", "waiting: %s", humanize.Printable([]byte(p.Problem)))
 		}
