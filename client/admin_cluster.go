@@ -148,6 +148,8 @@ type NodeStatus struct {
 	// Flapping is true if that series has at least three failures. StorageFailed is true if the last one was
 	// a storage failure.
 	Flapping, StorageFailed bool
+	// Spare is true if the node reports that it is not ready only because it is a spare.
+	Spare bool
 }
 
 // NodeSecurity describes a node's effective security settings and its certificates.
@@ -177,6 +179,10 @@ type NodeSecurity struct {
 	OIDCAudience string
 	// OIDCProblems says why the node failed to refresh the keys of an issuer, or those of "--oidc-keys".
 	OIDCProblems []string
+	// SharedSettings holds the other settings that must be equal on all nodes, by name, such as
+	// "max-value-bytes". It omits those that do not apply to the node, and is empty for a node of release 0.8.
+	// Keys and lists of addresses appear as fingerprints.
+	SharedSettings map[string]string
 }
 
 // NodeTroubles holds a node's health counters, which start at zero when the node starts.
@@ -347,7 +353,7 @@ func nodeStatusFromProto(n *pb.NodeStatus) NodeStatus {
 		Latency: time.Duration(n.LatencyUs) * time.Microsecond,
 		Lag:     lagFromProto(n.Lag), Troubles: healthCountersFromProto(n.Troubles),
 		MissingRanges: int(n.MissingRanges), Security: nodeSecurityFromProto(n.Security),
-		RecentFailures: int(n.RecentFailures), Flapping: n.Flapping, StorageFailed: n.StorageFailed,
+		RecentFailures: int(n.RecentFailures), Flapping: n.Flapping, StorageFailed: n.StorageFailed, Spare: n.Spare,
 	}
 }
 
@@ -365,7 +371,7 @@ func nodeSecurityFromProto(s *pb.NodeSecurity) *NodeSecurity {
 		TLS: s.Tls, ClientTLS: s.ClientTls, Auth: s.Auth, Insecure: s.Insecure, OpenTo: s.OpenTo,
 		TrustedCAs: s.TrustedCas, CertificateExpires: at(s.CertificateExpiresMs), CAExpires: at(s.CaExpiresMs),
 		CertificateRenews: at(s.CertificateRenewsMs), DataKeyFingerprint: s.DataKeyFingerprint,
-		OIDCAudience: s.OidcAudience, OIDCProblems: s.OidcProblems,
+		OIDCAudience: s.OidcAudience, OIDCProblems: s.OidcProblems, SharedSettings: s.SharedSettings,
 	}
 }
 

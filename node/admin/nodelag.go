@@ -154,7 +154,7 @@ func (s *statusHandler) LocalNodeReport(m *peerpb.ListHints) *peerpb.ListHintsRe
 	if m.GetLag() {
 		out.Reason, out.Troubles = s.UnavailableReason(), s.healthCounters()
 		out.MissingRanges, out.Security = uint32(s.rangeStreamer.MissingRanges().Total), s.securityStatus()
-		out.Sick = s.topologyHandler.topology.SickPeers()
+		out.Sick, out.Spare = s.topologyHandler.topology.SickPeers(), s.readiness.IsSpare()
 	}
 	if m.GetLag() && s.metadataManager.Snapshot().Bootstrapped() {
 		out.Lag, out.Setbacks = s.nodeLag(), groupFailureReasons(s.localRepairFailures())

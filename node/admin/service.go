@@ -145,7 +145,7 @@ func New(o Options) *Service {
 		fullestCounter: o.FullestCounter,
 		repairSessions: o.RepairSessions, watermarkRounds: o.WatermarkRounds, watermarks: o.Watermarks,
 		exposurePolicy: o.ExposurePolicy, rangeStreamer: o.RangeStreamer, certs: o.Certs,
-		dataKeyFingerprint: o.DataKeyFingerprint, issuers: o.Issuers,
+		dataKeyFingerprint: o.DataKeyFingerprint, sharedSettings: newSharedSettings(o.Config), issuers: o.Issuers,
 		bucketHandler: s.bucketHandler, topologyHandler: s.topologyHandler,
 	}
 	s.topologyHandler.lossContext = s.statusHandler.lossContext

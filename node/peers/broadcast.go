@@ -8,7 +8,6 @@ import (
 
 	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/node/cluster"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -75,11 +74,11 @@ func (p *Peers) MulticastWithin(
 	return missing
 }
 
-// SecuritySettings returns the settings of the given peers that answer. A node of release 0.8 answers only once it has
+// NodeReports returns the status reports of the given peers that answer. A node of release 0.8 answers only once it has
 // a cluster.
-func (p *Peers) SecuritySettings(ctx context.Context, view *cluster.View, ids []ring.NodeID) map[ring.NodeID]*pb.NodeSecurity {
-	settings := make(map[ring.NodeID]*pb.NodeSecurity)
+func (p *Peers) NodeReports(ctx context.Context, view *cluster.View, ids []ring.NodeID) map[ring.NodeID]*peerpb.ListHintsReply {
+	reports := make(map[ring.NodeID]*peerpb.ListHintsReply)
 	req := &peerpb.PeerRequest{Body: &peerpb.PeerRequest_ListHints{ListHints: &peerpb.ListHints{Lag: true}}}
-	p.Multicast(ctx, view, ids, req, func(id ring.NodeID, reply *peerpb.PeerReply) { settings[id] = reply.GetListHints().GetSecurity() })
-	return settings
+	p.Multicast(ctx, view, ids, req, func(id ring.NodeID, reply *peerpb.PeerReply) { reports[id] = reply.GetListHints() })
+	return reports
 }

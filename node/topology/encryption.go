@@ -68,8 +68,8 @@ func (m *Manager) askForDataKeys(ctx context.Context, ids []ring.NodeID) {
 		}
 	}
 	unknown := slices.DeleteFunc(slices.Clone(ids), m.isKnownToEncrypt)
-	for id, settings := range m.opts.Peers.SecuritySettings(ctx, m.opts.View, unknown) {
-		if settings.GetDataKeyFingerprint() != "" {
+	for id, report := range m.opts.Peers.NodeReports(ctx, m.opts.View, unknown) {
+		if report.GetSecurity().GetDataKeyFingerprint() != "" {
 			m.encryptingPeers.Store(id, nil)
 		}
 	}

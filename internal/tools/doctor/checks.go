@@ -19,7 +19,13 @@ func bootstrapFindings(s *clusterState) (findings []Finding) {
 		findings = append(findings, f)
 	}
 	for _, n := range s.status.Nodes {
-		if n.Reason != "" {
+		if n.Spare {
+			findings = append(findings, Finding{
+				Check: "cluster", State: StateFail, Nodes: []string{n.Name},
+				Message: n.Name + " is a spare, which cannot examine the cluster; it reports: " + n.Reason,
+				Help:    "pass the address of a member in --addr; if the node is meant to be one, run starling cluster join NAME",
+			})
+		} else if n.Reason != "" {
 			help := adviceFor(n.Reason)
 			if help == defaultAdvice && strings.Contains(n.Reason, " --") {
 				help = "" // the reason already names the setting to change

@@ -129,6 +129,7 @@ var checks = []struct {
 	{"caches", checkCaches, ""},
 	{"gossip", checkGossip, "no responding node has received gossip from another cluster"},
 	{"versions", checkVersions, "all nodes run the same Starling version"},
+	{"settings", checkSharedSettings, ""},
 	{"replicas", checkReplicas, "replicas are on separate nodes, and in separate zones if zones are configured"},
 	{"failures", checkPlacements, "there are no buckets"},
 	{"ring", checkRing, "no topology change is staged or in progress"},

@@ -106,31 +106,10 @@ func onOff(on bool) string {
 	return "off"
 }
 
-// securitySettingFindings reports each security setting that differs between nodes. It skips the
-// nodes that do not report their settings.
+// securitySettingFindings reports each security setting that differs between nodes.
 func securitySettingFindings(s *client.Status) (findings []Finding) {
 	for _, setting := range securitySettings {
-		nodesByValue := map[string][]string{}
-		for _, n := range s.Nodes {
-			if n.Security == nil {
-				continue
-			}
-			if value := setting.value(n.Security); value != "" {
-				nodesByValue[value] = append(nodesByValue[value], n.Name)
-			}
-		}
-		if len(nodesByValue) < 2 {
-			continue
-		}
-		var parts, nodes []string
-		for _, value := range slices.Sorted(maps.Keys(nodesByValue)) {
-			parts = append(parts, value+": "+joinNames(nodesByValue[value]))
-			nodes = append(nodes, nodesByValue[value]...)
-		}
-		findings = append(findings, Finding{
-			State: StateWarn, Message: "nodes differ in " + setting.name + " (" + strings.Join(parts, "; ") + ")",
-			Help: setting.help, Nodes: nodes,
-		})
+		findings = append(findings, differenceFindings(s, setting.name, setting.help, setting.value)...)
 	}
 	return findings
 }

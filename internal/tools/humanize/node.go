@@ -32,10 +32,11 @@ func NodeState(n client.NodeStatus) string {
 	case n.StorageFailed && n.Liveness != client.Alive:
 		state += " after a storage failure"
 	}
-	if n.Liveness == client.Alive {
-		if !n.Ready {
-			state += ", not ready"
-		}
+	switch {
+	case n.Liveness == client.Alive && n.Spare:
+		return state + ", spare"
+	case n.Liveness == client.Alive && !n.Ready:
+		state += ", not ready"
 	}
 	if n.Reason != "" && (n.Liveness == client.Alive || n.Liveness == client.Dead) {
 		state += ": " + n.Reason

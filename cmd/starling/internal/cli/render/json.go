@@ -47,9 +47,10 @@ var jsonFieldsByType = map[reflect.Type]string{
 		"reason? rpo_ms?",
 	reflect.TypeFor[client.NodeStatus](): "id name zone liveness ready reason? member client_addr peer_addr " +
 		"gossip_addr http_addr version partitions share hints_waiting hint_bytes_waiting oldest_hint_ms silent_ms " +
-		"latency_us lag? troubles? missing_ranges? security? recent_failures? flapping? storage_failed?",
+		"latency_us lag? troubles? missing_ranges? security? recent_failures? flapping? storage_failed? spare?",
 	reflect.TypeFor[client.NodeSecurity](): "tls client_tls auth insecure open_to? trusted_cas? " +
-		"certificate_expires? certificate_renews? ca_expires? data_key_fingerprint? oidc_audience? oidc_problems?",
+		"certificate_expires? certificate_renews? ca_expires? data_key_fingerprint? oidc_audience? oidc_problems? " +
+		"shared_settings?",
 	reflect.TypeFor[client.NodeTroubles](): "shed shed_ago_ms? stalls foreign_gossip rejected_nodes " +
 		"foreign_gossip_ago_ms? rejected_nodes_ago_ms? " +
 		"stuck_locks? stuck_records? index_builds? stream_lag_ms? stream_lag_table? udp_blocked? " +
@@ -108,7 +109,7 @@ var jsonFieldsByType = map[reflect.Type]string{
 		"nodes restores wishes? last_drill? check? full_backup?",
 	reflect.TypeFor[client.ArchiveCheck]():       "time? restorable problem? missing? error? provisional?",
 	reflect.TypeFor[client.TimeRange]():          "from until",
-	reflect.TypeFor[client.FullBackupProgress](): "requested written partitions done problem? provisional?",
+	reflect.TypeFor[client.FullBackupProgress](): "requested written partitions done problem? provisional? copied? unverified?",
 	reflect.TypeFor[client.RecoveryWish]():       "bucket rpo_ms? rto_ms? loss_ms restore_ms?",
 	reflect.TypeFor[client.ArchivingNode]():      "name until? waiting_bytes problem?",
 	reflect.TypeFor[client.RestoreProgress]():    "bucket items nodes_done nodes problem? incomplete?",
