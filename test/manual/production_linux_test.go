@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -22,12 +23,13 @@ const (
 	recoveryHeading = "Recover from the loss of all nodes"
 )
 
-// TestProductionPage follows the numbered steps of the production page, on three machines and a spare.
+// TestProductionPage follows the numbered steps of the production page, on three machines and a spare, and
+// then one task of the section "Later".
 func TestProductionPage(t *testing.T) {
 	withSite(t, func(s *site) {
 		o := newOperator(s)
 		o.followSteps()
-		o.checkHealthy("db1", "db2", "db3")
+		o.renewUnderLoad("db1", "db2", "db3")
 		o.checkKeys()
 		o.checkTimers("db1")
 	})
@@ -141,8 +143,11 @@ type step struct {
 }
 
 // section returns the steps below the first heading that starts with a text.
-func (o *operator) section(heading string) (steps []step) {
-	text := o.find(`(?s)\n## ` + regexp.QuoteMeta(heading) + `(.*?)(\n## |$)`)
+func (o *operator) section(heading string) []step {
+	return o.steps(o.find(`(?s)\n## ` + regexp.QuoteMeta(heading) + `(.*?)(\n## |$)`))
+}
+
+func (o *operator) steps(text string) (steps []step) {
 	examples, err := parseExamples(text)
 	o.site.check(err)
 	for _, e := range examples {
@@ -335,7 +340,11 @@ func (o *operator) renewUnderLoad(names ...string) {
 		o.site.check(err)
 		go func() { failures <- writeUntilRenewed(c, url, first) }()
 	}
-	o.followPrinted(o.run(o.laterTask("Renew the certificates")))
+	before := o.processIDs()
+	o.followTask("Renew the certificates")
+	if after := o.processIDs(); !maps.Equal(before, after) {
+		o.t.Errorf("the renewal has restarted a node: the processes were %v, and are %v", before, after)
+	}
 	for range names {
 		o.site.check(<-failures)
 	}

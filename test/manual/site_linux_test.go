@@ -17,6 +17,7 @@ import (
 	"os/exec"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -38,7 +39,7 @@ const (
 	s3Addr, workstationAddr = "10.0.0.200", "10.0.0.100"
 
 	// siteTimeout bounds each command and each wait.
-	siteTimeout = 3 * time.Minute
+	siteTimeout = 10 * time.Minute
 )
 
 // prepareSite builds the network and the package. The package links to the binary, which saves many copies. Of the
@@ -68,6 +69,8 @@ type site struct {
 	workstation *machine
 	machines    map[string]*machine // by address
 	numBoots    int
+	// s3KeyID is the only access key that the store accepts.
+	s3KeyID atomic.Value
 }
 
 // withSite runs the body of a top-level test in a child process with its own network, mount and PID namespaces, so
@@ -99,7 +102,7 @@ func skipUnlessSiteCanRun(t *testing.T, isolate []string) {
 	if os.Getuid() != 0 {
 		t.Skip("the machines are namespaces, which need root")
 	}
-	for _, tool := range []string{"sbin/ip", "bin/sudo", "bin/systemd-sysusers", "bin/curl", "lib/python3/dist-packages/boto3"} {
+	for _, tool := range []string{"sbin/ip", "bin/sudo", "bin/systemd-sysusers", "bin/curl", "bin/openssl", "lib/python3/dist-packages/boto3"} {
 		if _, err := os.Stat("/usr/" + tool); err != nil {
 			t.Skipf("%v; install curl and the packages in clients/debian-packages.txt", err)
 		}
@@ -153,11 +156,12 @@ func (s *site) startS3() {
 	s.check(os.WriteFile(siteDir+"/s3.crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), 0o644))
 	s.check(os.WriteFile(siteDir+"/hosts", []byte(s3Addr+" "+strings.Join(names, " ")+"\n"), 0o644))
 
+	s.s3KeyID.Store("dummy")
 	objects := s3mem.New()
 	s.check(objects.CreateBucket(s3Bucket))
 	s3 := gofakes3.New(objects).Server()
 	server := &http.Server{ErrorLog: log.New(io.Discard, "", 0), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !strings.Contains(r.Header.Get("Authorization"), "Credential=dummy/") {
+		if !strings.Contains(r.Header.Get("Authorization"), fmt.Sprintf("Credential=%s/", s.s3KeyID.Load())) {
 			http.Error(w, "<Error><Code>InvalidAccessKeyId</Code></Error>", http.StatusForbidden)
 			return
 		}
@@ -177,6 +181,7 @@ type machine struct {
 	site *site
 	addr string
 	init *exec.Cmd
+	sshd *http.Server
 }
 
 // machine returns the machine with an address, and boots it if it is not running.
@@ -195,6 +200,7 @@ func (s *site) machine(addr string) *machine {
 	if line, err := bufio.NewReader(stdout).ReadString('\n'); line != "booted\n" {
 		s.t.Fatalf("%s did not boot: %q, %v", addr, line, err)
 	}
+	m.startSSH()
 	s.machines[addr] = m
 	s.t.Cleanup(m.destroy)
 	// A successor gets the same MAC address, which the others may have cached.
@@ -203,6 +209,21 @@ func (s *site) machine(addr string) *machine {
 		nsenter --net --target %[3]d ip -batch - <<<$'link set lo up \n link set eth0 up \n address add %s/24 dev eth0'`,
 		s.numBoots, net.ParseIP(addr).To4()[3], m.init.Process.Pid, addr))
 	return m
+}
+
+// startSSH serves the requests of testdata/machine/ssh.
+func (m *machine) startSSH() {
+	path := siteDir + "/machines/" + m.addr + "/ssh"
+	listener, err := net.Listen("unix", path)
+	m.site.check(err)
+	m.site.check(os.Chmod(path, 0o666))
+	m.sshd = &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		script, _ := io.ReadAll(r.Body)
+		cmd := m.command(r.Context(), "cd\n"+string(script))
+		out, _ := cmd.CombinedOutput()
+		_, _ = fmt.Fprintf(w, "%d\n%s", cmd.ProcessState.ExitCode(), out)
+	})}
+	go func() { _ = m.sshd.Serve(listener) }() // until destroy
 }
 
 // destroy kills the machine's processes, and erases its disk.
@@ -215,6 +236,7 @@ func (m *machine) destroy() {
 		m.site.t.Logf("The log of %s ends with:\n%s", m.addr, strings.Join(lines[max(0, len(lines)-25):], ""))
 	}
 	delete(m.site.machines, m.addr)
+	_ = m.sshd.Close()
 	_ = m.init.Process.Kill() // it never exits by itself
 	_ = m.init.Wait()         // reports the signal
 	m.site.check(os.RemoveAll(siteDir + "/machines/" + m.addr))
@@ -231,16 +253,22 @@ const terminal = `cd
 trap 'export -p >/tmp/terminal' EXIT
 `
 
+// command returns a command that runs a script as the operator.
+func (m *machine) command(ctx context.Context, script string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, "nsenter", "--net", "--mount", "--uts", "--pid", "--target", strconv.Itoa(m.init.Process.Pid),
+		"--setuid", "4000", "--setgid", "4000", "bash", "-e", "-o", "pipefail", "-c", script)
+	cmd.Env = []string{"HOME=/home/op", "PATH=/usr/bin", "PYTHONPATH=" + siteDir + "/python", "AWS_EC2_METADATA_DISABLED=true"}
+	cmd.WaitDelay = time.Second
+	return cmd
+}
+
 // try runs a script as the operator, up to its first failure, and returns its output and exit code.
 func (m *machine) try(script string) (output string, exitCode int) {
 	t := m.site.t
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), siteTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "nsenter", "--net", "--mount", "--uts", "--pid", "--target", strconv.Itoa(m.init.Process.Pid),
-		"--setuid", "4000", "--setgid", "4000", "bash", "-e", "-o", "pipefail", "-c", terminal+script)
-	cmd.Env = []string{"HOME=/home/op", "PATH=/usr/bin", "PYTHONPATH=" + siteDir + "/python", "AWS_EC2_METADATA_DISABLED=true"}
-	cmd.WaitDelay = time.Second
+	cmd := m.command(ctx, terminal+script)
 	start := time.Now()
 	out, err := cmd.CombinedOutput()
 	t.Logf("%s, %.1f s:\n$ %s\n%s", m.addr, time.Since(start).Seconds(), strings.ReplaceAll(strings.TrimSpace(script), "\n", "\n$ "), out)

@@ -300,8 +300,9 @@ var flagCases = map[string]flagCase{
 	"login":         {args: "app --cert-dir $DIR/anybody"},
 	"setup": {
 		args: "$NEW --nodes a=10.0.0.1,b=10.0.0.2,c=10.0.0.3 --archive none", rejectedFlags: "addr datacenter cert-dir token-file json raw",
-		flags: testedIn("setup_test.go", "--nodes", "--spares", "--forget", "--archive", "--shared-archive", "--credentials",
+		flags: mergeProbes(testedIn("setup_test.go", "--nodes", "--spares", "--forget", "--archive", "--shared-archive", "--credentials",
 			"--credentials-source", "--archive-ca", "--encrypt", "--renew", "--finish", "--wait", "--timeout"),
+			testedIn("setup_later_test.go", "--set", "--host", "--rotate")),
 	},
 	"data-key": {args: "$NEW", rejectedFlags: "addr datacenter cert-dir token-file timeout"},
 	"logout":   {args: "--cert-dir $DIR/anybody", rejectedFlags: "addr datacenter token-file timeout"},

@@ -104,11 +104,11 @@ func TestSetupWritesEachMachinesFiles(t *testing.T) {
 	d := newSetupDir(t)
 	d.want(0, "--nodes db1=10.0.0.1@a,010=[FD00::2]@b,null=DB3.example.com@c --spares db4=10.0.0.4@a "+
 		"--archive $ARCHIVE --shared-archive --encrypt",
-		"'[fd00::2]:starling-setup'", "sudo chown -R starling: /etc/starling", "On db1 only", "no spare protects 010, null",
+		"'[fd00::2]:starling-setup'", "sudo sh starling-setup/install.sh", "On db1 only", "no spare protects 010, null",
 		"--spares NAME=HOST@b", "the data key protects nothing")
 	for dir, want := range map[string]string{
-		"admin":     "admin.crt admin.key archive.key ca.crt ca.key data.key env setup.json setup.lock",
-		"db4":       "archive.conf archive.key backup.env certs data.key starling.yaml",
+		"admin":     "admin.crt admin.key archive.key ca.crt ca.key data.key env setup.json setup.lock setup.sums update.sh",
+		"db4":       "archive.conf archive.key backup.env certs data.key install.sh starling.yaml",
 		"db4/certs": "ca.crt node.crt node.key",
 	} {
 		if got := listDir(t, d.path(dir)); got != want {
@@ -217,10 +217,15 @@ func TestSetupPassesOnAccessToS3(t *testing.T) {
 	if err != nil || info.Mode().Perm() != 0o600 || c.ArchiveCredentials != "/etc/starling/s3.ini" || c.ArchiveCA != "/etc/starling/s3-ca.pem" {
 		t.Errorf("db2 has the credentials %s (%v, %v) and the CA %s", c.ArchiveCredentials, info, err, c.ArchiveCA)
 	}
-	writeCredentials("newer")
-	d.want(cmdenv.ExitPrecondition, flags+" --credentials "+credentials, "which setup does not replace")
+	writeCredentials("wrong")
+	d.want(cmdenv.ExitPermission, "--credentials "+credentials, "access denied")
+	d.must(os.WriteFile(credentials, []byte(d.files()["admin/s3.ini"]+"# newer\n"), 0o644))
+	d.want(0, "--credentials "+credentials, "update.sh")
+	if text := d.files()["db2/s3.ini"]; !strings.Contains(text, "newer") || strings.Contains(text, "wrong") || d.settings("db2").ArchiveCA == "" {
+		t.Errorf("db2 has lost its CA, or has the credentials:\n%s", text)
+	}
 
-	d.want(0, flags+" --credentials-source container", "The settings have changed")
+	d.want(0, flags+" --credentials-source container", "update.sh")
 	const wantFlags = `ARCHIVE_FLAGS="--credentials-source container --archive-ca /etc/starling/s3-ca.pem"`
 	if c, timers := d.settings("db2"), d.files()["db1/backup.env"]; c.ArchiveCredentials != "" ||
 		c.ArchiveCredentialsSource != "container" || !strings.Contains(timers, wantFlags) {
@@ -253,6 +258,11 @@ func TestSetupContinuesAfterInterruption(t *testing.T) {
 	}
 }
 
+// followsOtherFiles is true for the ledger and the scripts, which change with any other file.
+func followsOtherFiles(name string) bool {
+	return name == "admin/setup.sums" || filepath.Ext(name) == ".sh"
+}
+
 func TestSetupLaterRuns(t *testing.T) {
 	d := newSetupDir(t)
 	const first = threeMachines + " --archive $ARCHIVE --shared-archive"
@@ -260,6 +270,7 @@ func TestSetupLaterRuns(t *testing.T) {
 	step := func(flags, wantChanged string, texts ...string) string {
 		t.Helper()
 		before := d.files()
+		maps.DeleteFunc(before, func(name, _ string) bool { return flags != first && followsOtherFiles(name) })
 		out := d.want(0, flags, texts...)
 		if changed := d.changedSince(before); changed != wantChanged {
 			t.Fatalf("setup %s changed %q, want %q", flags, changed, wantChanged)
@@ -278,7 +289,7 @@ func TestSetupLaterRuns(t *testing.T) {
 		t.Errorf("db5 expects %d nodes and joins %s; setup printed:\n%s", c.BootstrapExpect, c.Join, out)
 	}
 	step("--renew", "admin/admin.crt db1/certs/node.crt db2/certs/node.crt db3/certs/node.crt db5/certs/node.crt",
-		"without a restart", d.path("db5/certs"))
+		"sh "+d.path("admin/update.sh"))
 	d.checkCertificate("db5", "10.0.0.5")
 
 	d.want(cmdenv.ExitUsage, "--nodes db5=10.0.0.6", "add --forget db5")
@@ -366,6 +377,7 @@ func TestSetupReplacesNoKeyThatWasLostWithThePlan(t *testing.T) {
 	d := newSetupDir(t)
 	d.want(0, flags)
 	before := d.files()
+	maps.DeleteFunc(before, func(name, _ string) bool { return followsOtherFiles(name) })
 	d.must(os.RemoveAll(d.path("admin")))
 	d.want(cmdenv.ExitFailed, flags, "admin/ca.key is missing")
 	for _, name := range []string{"admin/ca.crt", "admin/ca.key", "admin/archive.key", "admin/data.key"} {
@@ -382,12 +394,18 @@ func TestSetupReplacesNoKeyThatWasLostWithThePlan(t *testing.T) {
 
 func TestSetupInstructionsForRunningNodes(t *testing.T) {
 	d := newSetupDir(t)
-	const restart = "If the service already runs there"
-	if out := d.want(0, threeMachines+" --archive $ARCHIVE --shared-archive", "has left starling-setup"); strings.Contains(out, restart) {
-		t.Errorf("the first run asks for a restart:\n%s", out)
+	const first = threeMachines + " --archive $ARCHIVE --shared-archive"
+	for range 2 {
+		if out := d.want(0, first, "has left starling-setup"); strings.Contains(out, "update.sh") {
+			t.Errorf("the first run asks for an update:\n%s", out)
+		}
 	}
-	d.want(0, "--forget db2 --nodes db2=10.0.0.22", restart)
-	d.want(0, "--encrypt", "starling health --cert-dir "+d.path("admin")+" --http-addr HOST:7403 --settled")
+	d.want(0, "--forget db2 --nodes db2=10.0.0.22", "10.0.0.22:starling-setup")
+	d.want(0, "--encrypt", "self-healing suspend", "sh "+d.path("admin/update.sh"))
+	d.want(0, "--set data-key=/run/key", "finds "+d.path("admin/data.key")+" at /run/key")
+	if _, ok := d.files()["db1/data.key"]; ok || d.settings("db1").DataKey != "/run/key" {
+		t.Error("db1 still gets the key in its directory")
+	}
 	d.want(0, "--archive none", "starling backup disable", "On db1 only", "systemctl disable --now starling-prune.timer")
 }
 
@@ -401,7 +419,7 @@ func TestSetupReportsExpiredCertificate(t *testing.T) {
 		[]byte(files["db2/certs/node.key"]), time.Now().Add(-time.Hour), time.Minute)
 	d.must(err)
 	d.must(os.WriteFile(d.path("db2/certs/node.crt"), expired, 0o644))
-	d.want(0, "--forget * "+threeMachines, "A certificate has expired")
+	d.want(0, "", "A certificate has expired")
 	d.want(0, "--renew", "The first certificate expires on")
 	d.checkCertificate("db2", "10.0.0.2")
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/setupcmd"
 	"github.com/starling-db/starling/internal/security/certs"
 	"github.com/starling-db/starling/internal/security/identity"
 	"github.com/starling-db/starling/internal/tools/humanize"
@@ -125,7 +126,7 @@ func (f *issueCertFlags) register(cmd *cobra.Command) {
 
 // issue creates a directory that contains the CA certificate and a new certificate with its key,
 // and returns the directory's path. file is the base name of the new .crt and .key files.
-func (f *issueCertFlags) issue(kind identity.Kind, name, file string, hosts []string) (out string, err error) {
+func (f *issueCertFlags) issue(env *cmdenv.Env, kind identity.Kind, name, file string, hosts []string) (out string, err error) {
 	if f.validityDays < 1 {
 		return "", cmdenv.Usagef("invalid --days %d: must be at least 1", f.validityDays)
 	}
@@ -146,7 +147,15 @@ func (f *issueCertFlags) issue(kind identity.Kind, name, file string, hosts []st
 	if out == "" {
 		out = name
 	}
-	return out, writeCerts(out, map[string]identity.KeyPair{"ca": {Cert: ca}, file: pair})
+	if err := writeCerts(out, map[string]identity.KeyPair{"ca": {Cert: ca}, file: pair}); err != nil {
+		return "", err
+	}
+	if kind == identity.User {
+		if err := setupcmd.RecordClientCertificate(f.caDir, name, pair.Cert); err != nil {
+			env.Notef("Warning: starling setup --renew will not name this certificate: %v", err)
+		}
+	}
+	return out, nil
 }
 
 func certNodeCommand(env *cmdenv.Env) *cobra.Command {
@@ -167,7 +176,7 @@ NAME must match the --name setting of the node. A certificate for '*' is valid f
 			if args[0] == identity.WildcardName && f.outDir == "" {
 				return cmdenv.Usagef("--out is required for a wildcard certificate: specify the directory to create")
 			}
-			out, err := f.issue(identity.Node, args[0], "node", hosts)
+			out, err := f.issue(env, identity.Node, args[0], "node", hosts)
 			if err != nil {
 				return err
 			}
@@ -193,7 +202,7 @@ certificate, its private key and the CA certificate.`,
   starling get greeting --cert-dir app`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			out, err := f.issue(identity.User, args[0], args[0], nil)
+			out, err := f.issue(env, identity.User, args[0], args[0], nil)
 			if err != nil {
 				return err
 			}

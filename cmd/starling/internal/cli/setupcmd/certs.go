@@ -2,6 +2,7 @@ package setupcmd
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -19,7 +20,7 @@ const (
 )
 
 // issuer writes the certificates of one run. It saves each key before its certificate and signs the key that it
-// finds, so neither an interruption nor a renewal replaces a key.
+// finds, so neither an interruption nor a renewal replaces a key. Only a change of the CA does.
 type issuer struct {
 	dir       directory
 	cluster   string
@@ -27,6 +28,8 @@ type issuer struct {
 	now       time.Time
 	// renewAll replaces the certificates that are still valid too.
 	renewAll bool
+	// caPhase is the phase of the CA's rotation, or 0.
+	caPhase int
 	// firstExpiry is the earliest expiration among the certificates that ensure has seen.
 	firstExpiry time.Time
 }
@@ -67,28 +70,48 @@ func lostKeyError(path string) error {
 	return fmt.Errorf("%s is missing; put it back, because a new key would not work with the cluster", path)
 }
 
-// ensure gives a node or user a key and a certificate that lists host, if host is not empty. base is the path of
-// both files without the extension.
-func (i *issuer) ensure(base string, kind identity.Kind, name, host string) error {
+func readCertificates(path string) ([]*x509.Certificate, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	all, err := identity.ParseCertificates(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return all, nil
+}
+
+// ensure gives a node or user a key and a certificate that lists the required hosts. base is the path of both files
+// without the extension.
+func (i *issuer) ensure(base string, kind identity.Kind, name string, required ...string) error {
+	cert, err := readIfExists(base + ".crt")
+	if err != nil {
+		return err
+	}
+	// The operator may have issued a certificate with further names.
+	var hosts []string
+	if chain, err := identity.ParseCertificates(cert); err == nil {
+		hosts = identity.Hosts(chain[0])
+		// Whoever has the old CA's key may have this one too.
+		if i.caPhase > 1 && !i.authority.HasSigned(chain[0]) {
+			if err := removeIfExists(base + ".key"); err != nil {
+				return err
+			}
+		}
+	}
 	key, err := readOrCreate(base+".key", secretMode, newPrivateKey)
 	if err != nil {
 		return err
 	}
-	cert, err := os.ReadFile(base + ".crt")
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
+	numListed := len(hosts)
+	for _, host := range required {
+		if !slices.Contains(hosts, host) {
+			hosts = append(hosts, host)
+		}
 	}
-	// The operator may have issued a certificate with further names, such as a load balancer's.
-	var hosts []string
 	pair, err := tls.X509KeyPair(cert, key)
-	if err == nil {
-		hosts = identity.Hosts(pair.Leaf)
-	}
-	lacksHost := host != "" && !slices.Contains(hosts, host)
-	if lacksHost {
-		hosts = append(hosts, host)
-	}
-	if err != nil || lacksHost || i.renewAll {
+	if err != nil || len(hosts) > numListed || i.renewAll {
 		holder := identity.Name{Cluster: i.cluster, Kind: kind, Name: name}
 		if cert, err = i.authority.IssueForKey(holder, hosts, key, i.now, certificateTTL); err != nil {
 			return fmt.Errorf("%s.key: %w", base, err)
@@ -107,12 +130,12 @@ func (i *issuer) ensure(base string, kind identity.Kind, name, host string) erro
 }
 
 // ensureNode writes a machine's certificate directory.
-func (i *issuer) ensureNode(m machine) error {
+func (i *issuer) ensureNode(m machine, hosts []string) error {
 	source, target := i.dir.path(adminDir, certs.CACertFile), i.dir.path(m.Name, certsDir, certs.CACertFile)
 	isEqual, err := copyIfMissing(source, target, publicMode)
 	switch {
 	case err != nil || isEqual:
-	case i.renewAll: // a step in the rotation of the CA
+	case i.renewAll || i.caPhase > 0:
 		var trusted []byte
 		if trusted, err = os.ReadFile(source); err == nil {
 			err = writeFile(target, trusted, publicMode)
@@ -123,5 +146,5 @@ func (i *issuer) ensureNode(m machine) error {
 	if err != nil {
 		return err
 	}
-	return i.ensure(i.dir.path(m.Name, certsDir, "node"), identity.Node, m.Name, m.Host)
+	return i.ensure(i.dir.path(m.Name, certsDir, "node"), identity.Node, m.Name, append([]string{m.Host}, hosts...)...)
 }

@@ -2,18 +2,23 @@ package setupcmd
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/internal/base/textfile"
 	"github.com/starling-db/starling/internal/encoding/shellquote"
+	"github.com/starling-db/starling/internal/security/identity"
 )
 
 const secretMode, publicMode fs.FileMode = 0o600, 0o644
@@ -84,7 +89,11 @@ func (p plan) checkLoaded() error {
 			return err
 		}
 	}
-	return p.checkMachines()
+	if err := cmp.Or(identity.ValidateUserName(p.Cluster), p.checkMachines(), p.checkRotations()); err != nil {
+		return err
+	}
+	_, err := p.config()
+	return err
 }
 
 func (d directory) savePlan(p plan) error {
@@ -100,11 +109,40 @@ func writeFile(path string, content []byte, mode fs.FileMode) error {
 	if err := cmdenv.WriteFile(path, content, mode); err != nil {
 		return err
 	}
-	if dir, err := os.Open(filepath.Dir(path)); err == nil {
+	syncDir(filepath.Dir(path))
+	return nil
+}
+
+func syncDir(path string) {
+	if dir, err := os.Open(path); err == nil {
 		_ = dir.Sync() // not every system can sync a directory
 		_ = dir.Close()
 	}
+}
+
+// readIfExists returns nil for a missing file.
+func readIfExists(path string) ([]byte, error) {
+	content, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return content, err
+}
+
+func removeIfExists(path string) error {
+	if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
 	return nil
+}
+
+// lock keeps other runs from changing the directory.
+func (d directory) lock() (io.Closer, error) {
+	lock, err := vfs.Default.Lock(d.path(adminDir, lockFile))
+	if err != nil {
+		return nil, fmt.Errorf("failed to lock %s; another starling setup may be running: %w", d.path(adminDir), err)
+	}
+	return lock, nil
 }
 
 // readOrCreate returns the content of a file. If the file does not exist, it first writes what create returns.
@@ -149,11 +187,10 @@ func (d directory) writeText(path, body string) error {
 	if err != nil {
 		return err
 	}
-	_, gotBody, _ := strings.Cut(string(got), "\n")
 	switch {
 	case isWrittenFrom(got, body):
 		return nil
-	case string(got) == withChecksum(gotBody):
+	case isUnedited(got):
 		return writeFile(path, []byte(want), publicMode)
 	}
 	d.env.Notef("Warning: %s has been edited, so it was kept. To apply the current settings, merge %[1]s.new into it, "+

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/internal/base/workers"
+	"github.com/starling-db/starling/internal/encoding/shellquote"
 	"github.com/starling-db/starling/internal/protocol/leaseitem"
 	"github.com/starling-db/starling/internal/tools/doctor"
 	"github.com/starling-db/starling/internal/tools/humanize"
@@ -24,19 +26,20 @@ import (
 
 const pollInterval = time.Second
 
-// finisher runs setup --finish. Each step first looks at the cluster, so the command needs no record of its own.
+// finisher runs setup --finish. Each step first looks at the cluster, so the command can be repeated.
 type finisher struct {
 	directory
 	plan plan
 	// patience limits each wait.
 	patience time.Duration
+	started  time.Time
 
 	roster roster
 	c      *client.Client
 }
 
 func (d directory) finish(ctx context.Context, patience time.Duration) (err error) {
-	f := &finisher{directory: d, patience: patience}
+	f := &finisher{directory: d, patience: patience, started: time.Now()}
 	if f.plan, err = d.loadPlan(); err != nil {
 		return err
 	} else if f.plan.Version == 0 {
@@ -59,7 +62,8 @@ func (d directory) finish(ctx context.Context, patience time.Duration) (err erro
 	}
 	defer func() { err = errors.Join(err, f.c.Close()) }()
 	for _, step := range []func(context.Context) error{
-		f.joinNodes, f.enableBackups, f.createLeaseBucket, f.awaitRestorable, f.enableSelfHealing, f.report,
+		f.checkNoNodeIsUnknown, f.checkFilesAreInUse, f.joinNodes, f.enableBackups, f.createLeaseBucket, f.awaitRestorable,
+		f.awaitNewArchive, f.recordProof, f.enableSelfHealing, f.report,
 	} {
 		if err := step(ctx); err != nil {
 			return err
@@ -108,6 +112,32 @@ func (f *finisher) awaitMachines(ctx context.Context) error {
 		f.roster, err = takeRoster(f.probeAll(ctx))
 		return f.roster.waits, err
 	})
+}
+
+// checkNoNodeIsUnknown keeps an old copy of the admin directory from proving a change that has missed a node.
+func (f *finisher) checkNoNodeIsUnknown(context.Context) error {
+	var unknown, flags []string
+	for _, n := range f.roster.unknown {
+		// The operator forgets a dead machine before it is removed. Only a rotation must not leave it behind.
+		if n.Liveness != client.Alive && (!n.Member || len(f.plan.Rotations) == 0) {
+			continue
+		}
+		host, _, _ := net.SplitHostPort(n.ClientAddr)
+		m, flag := machine{Name: n.Name, Host: host}, "--spares "
+		if f.plan.Machines[0].Zone != "" {
+			m.Zone = n.Zone
+		}
+		if n.Member {
+			flag = "--nodes "
+		}
+		unknown, flags = append(unknown, n.Name), append(flags, flag+shellquote.Word(m.String()))
+	}
+	if len(unknown) == 0 {
+		return nil
+	}
+	return cmdenv.WithExitCode(fmt.Errorf("the cluster has nodes that %s lacks: %s. Use the latest copy of that directory. "+
+		"If there is none, run %s. If a machine is gone, stop its node and remove it from the cluster", f.path(adminDir),
+		strings.Join(humanize.PrintableNames(unknown), ", "), f.command(strings.Join(flags, " "))), cmdenv.ExitPrecondition)
 }
 
 func (f *finisher) joinNodes(ctx context.Context) error {
@@ -284,6 +314,10 @@ func (f *finisher) report(ctx context.Context) error {
 		if m.Spare && isHealingImpaired {
 			f.printStep("The spare "+m.Name+" has become a member. To add another spare, run:", f.spareCommand(m))
 		}
+	}
+	if len(f.plan.Rotations) > 0 {
+		f.reportRotations()
+		return nil
 	}
 	first := f.roster.members[0]
 	f.printStep("The console is at https://" + first.addr(httpPort) + ", and the HTTP and DynamoDB APIs at https://" + first.addr(apiPort) + ".")

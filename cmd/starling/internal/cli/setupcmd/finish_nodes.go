@@ -78,6 +78,8 @@ type roster struct {
 	members []machine
 	// joining are running nodes that are not members. removed were members, and are not running.
 	joining, removed []machine
+	// unknown are the nodes of the cluster that the plan lacks.
+	unknown []client.NodeStatus
 }
 
 // takeRoster returns an error if waiting cannot help.
@@ -96,6 +98,9 @@ func takeRoster(probes []probe) (r roster, _ error) {
 		}
 		if p.ring.Epoch >= ring.Epoch {
 			ring = p.ring
+			r.unknown = slices.DeleteFunc(slices.Clone(p.known), func(n client.NodeStatus) bool {
+				return slices.ContainsFunc(probes, func(planned probe) bool { return planned.Name == n.Name })
+			})
 		}
 		for _, n := range p.known {
 			alive[n.ID] = alive[n.ID] || n.Liveness == client.Alive

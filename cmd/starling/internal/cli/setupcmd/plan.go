@@ -35,6 +35,16 @@ type plan struct {
 	BootstrapExpect int         `json:"bootstrap_expect"`
 	Archive         archivePlan `json:"archive"`
 	Encrypt         bool        `json:"encrypt"`
+
+	// Release 0.8 reads a plan only while these fields are empty.
+
+	// Settings holds the values of --set. An empty value stays until --finish has seen the default on every node.
+	Settings map[string]string `json:"settings,omitempty"`
+	// Hosts are the names that every node's certificate lists besides the node's own.
+	Hosts []string `json:"hosts,omitempty"`
+	// Rotations is keyed by the value of --rotate.
+	Rotations      map[string]rotation `json:"rotations,omitempty"`
+	FormerArchives []formerArchive     `json:"former_archives,omitempty"`
 }
 
 // machine is one node or spare.

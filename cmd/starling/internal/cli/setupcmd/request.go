@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/starling-db/starling/internal/backup/store"
@@ -21,7 +22,13 @@ type request struct {
 
 	encrypt *bool // nil if the flag was not given
 	renew   bool
+
+	settings, hosts []string
+	rotate          string
 }
+
+// hasAccess reports whether the request has an option for S3.
+func (r request) hasAccess() bool { return r.credentialsFile+r.credentialsSource+r.archiveCAFile != "" }
 
 // applyTo returns the plan that results from the request. old is the zero plan in the first run, in which the
 // cluster gets the name of the directory.
@@ -51,14 +58,46 @@ func (r request) applyTo(old plan, dirName string) (p plan, err error) {
 		}
 		p.Encrypt = *r.encrypt
 	}
-	p.Archive, err = r.applyToArchive(old.Archive)
-	return p, err
+	if p.Archive, err = r.applyToArchive(old.Archive); err != nil {
+		return p, err
+	}
+	return r.applyChanges(old, p)
+}
+
+// applyChanges applies --host, --rotate and --set.
+func (r request) applyChanges(old, p plan) (_ plan, err error) {
+	for _, text := range r.hosts {
+		host, err := parseHost(text)
+		if err != nil {
+			return p, fmt.Errorf("--host %q: %w", text, err)
+		}
+		if !slices.Contains(p.Hosts, host) {
+			p.Hosts = append(slices.Clone(p.Hosts), host)
+		}
+	}
+	if r.rotate != "" {
+		if p, err = p.withRotation(r.rotate, old); err != nil {
+			return p, err
+		}
+	}
+	if p, err = p.withSettings(r.settings); err != nil {
+		return p, err
+	}
+	if p.Settings["partitions"] != old.Settings["partitions"] && !r.startsCluster(old, p) {
+		return p, errors.New("--set: partitions applies only to a new cluster")
+	}
+	return p, nil
+}
+
+// startsCluster reports whether the machines of p are to form a new cluster.
+func (r request) startsCluster(old, p plan) bool {
+	return p.isNewCluster(old) || slices.Contains(r.forget, everyMachine)
 }
 
 func (r request) checkFirstRun(dirName string) error {
 	switch err := identity.ValidateUserName(dirName); {
-	case r.renew || len(r.forget) > 0:
-		return errors.New("--renew and --forget need the directory of an earlier run, but this one has no admin/" + planFile)
+	case r.renew || len(r.forget) > 0 || r.rotate != "":
+		return errors.New("--renew, --rotate and --forget need the directory of an earlier run, but this one has no admin/" + planFile)
 	case len(r.nodes) == 0:
 		return errors.New("--nodes is required for a new cluster, as in --nodes db1=10.0.0.1,db2=10.0.0.2,db3=10.0.0.3")
 	case r.archive == "":
@@ -75,12 +114,19 @@ func (r request) applyToArchive(old archivePlan) (archivePlan, error) {
 		Location: strings.TrimPrefix(r.archive, "file://"), CredentialsSource: r.credentialsSource,
 		HasCredentials: r.credentialsFile != "", HasCA: r.archiveCAFile != "",
 	}
-	hasAccess := a != archivePlan{Location: a.Location}
+	hasAccess := r.hasAccess()
+	if r.archive == "" {
+		a.Location = old.Location
+	}
+	// New credentials or a new key leave the rest of the access as it is.
+	if a.isS3() && (r.archive == "" || r.rotate == rotateArchiveKey) {
+		if a.HasCA = a.HasCA || old.HasCA; !a.HasCredentials && a.CredentialsSource == "" {
+			a.HasCredentials, a.CredentialsSource = old.HasCredentials, old.CredentialsSource
+		}
+	}
 	switch {
-	case r.archive == "" && (hasAccess || r.archiveIsShared):
-		return a, errors.New("--credentials, --credentials-source, --archive-ca and --shared-archive require --archive")
-	case r.archive == "":
-		return old, nil
+	case r.archive == "" && r.archiveIsShared:
+		return a, errors.New("--shared-archive requires --archive")
 	case hasAccess && !a.isS3():
 		return a, errors.New("--credentials, --credentials-source and --archive-ca require an s3:// location in --archive")
 	case r.archiveIsShared && !a.isDirectory():

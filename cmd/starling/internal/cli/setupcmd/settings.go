@@ -1,7 +1,11 @@
 package setupcmd
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/starling-db/starling/internal/encoding/shellquote"
@@ -17,9 +21,15 @@ const (
 const (
 	adminDir = "admin"
 	certsDir = "certs"
+	// clientsDir is in adminDir, and has copies of the users' certificates.
+	clientsDir = "clients"
+
+	installScript = "install.sh"
+	updateScript  = "update.sh"
 
 	planFile     = "setup.json"
 	lockFile     = "setup.lock"
+	ledgerFile   = "setup.sums"
 	shellFile    = "env"
 	settingsFile = "starling.yaml"
 	timersFile   = "backup.env"
@@ -29,7 +39,22 @@ const (
 	credentialsFile = "s3.ini"
 	archiveCAFile   = "s3-ca.pem"
 	dataKeyFile     = "data.key"
+
+	// A rotation keeps a key's predecessor or successor beside it.
+	previousSuffix, nextSuffix = ".previous", ".next"
+	previousDataKeyFile        = dataKeyFile + previousSuffix
 )
+
+// sharedFileNames lists the files that sharedFiles can return.
+var sharedFileNames = []string{archiveKeyFile, credentialsFile, archiveCAFile, dataKeyFile, previousDataKeyFile}
+
+// dataKeyPath returns the path of the data key on the machines.
+func (p plan) dataKeyPath() string {
+	return cmp.Or(p.Settings[dataKeySetting], configDir+"/"+dataKeyFile)
+}
+
+// shipsDataKey is false if the operator takes the data key to a place of their own.
+func (p plan) shipsDataKey() bool { return p.Encrypt && p.dataKeyPath() == configDir+"/"+dataKeyFile }
 
 // sharedFiles lists the files of the admin directory of which every machine gets a copy.
 func (p plan) sharedFiles() (files []string) {
@@ -38,7 +63,8 @@ func (p plan) sharedFiles() (files []string) {
 		isUsed bool
 	}{
 		{archiveKeyFile, p.Archive.isOn()}, {credentialsFile, p.Archive.HasCredentials},
-		{archiveCAFile, p.Archive.HasCA}, {dataKeyFile, p.Encrypt},
+		{archiveCAFile, p.Archive.HasCA}, {dataKeyFile, p.shipsDataKey()},
+		{previousDataKeyFile, p.shipsDataKey() && p.hasPreviousDataKey()},
 	} {
 		if f.isUsed {
 			files = append(files, f.name)
@@ -85,12 +111,12 @@ host: %q
 certs: %s/%s
 
 # The caches are sized for the machine's memory.
-cache-bytes: auto
-item-cache-bytes: auto
+cache-bytes: %s
+item-cache-bytes: %s
 
 # Where the node looks for the cluster.
 join:
-`, p.Cluster, m.Name, dataDir, m.zone(), m.Host, configDir, certsDir)
+`, p.Cluster, m.Name, dataDir, m.zone(), m.Host, configDir, certsDir, p.valueOr("cache-bytes", "auto"), p.valueOr("item-cache-bytes", "auto"))
 	for _, addr := range p.addrs(gossipPort) {
 		fmt.Fprintf(&b, "  - %q\n", addr)
 	}
@@ -106,9 +132,27 @@ join:
 	}
 	if p.Encrypt {
 		fmt.Fprintf(&b, "\n# Encryption at rest. The key protects nothing while it is on the same disk as the data.\n"+
-			"data-key: %s/%s\n", configDir, dataKeyFile)
+			"data-key: %s\n", p.valueOr(dataKeySetting, p.dataKeyPath()))
+	}
+	if p.hasPreviousDataKey() {
+		fmt.Fprintf(&b, "%s: %q\n", previousDataKeySetting, p.dataKeyPath()+previousSuffix)
+	}
+	heading := "\n# From starling setup --set.\n"
+	for _, key := range slices.Sorted(maps.Keys(p.Settings)) {
+		if p.Settings[key] != "" && !strings.Contains(b.String(), "\n"+key+": ") {
+			fmt.Fprintf(&b, "%s%s: %q\n", heading, key, p.Settings[key])
+			heading = ""
+		}
 	}
 	return b.String()
+}
+
+// valueOr returns the quoted value that --set has given a setting, or else the one that setup chooses.
+func (p plan) valueOr(key, chosen string) string {
+	if value := p.Settings[key]; value != "" {
+		return strconv.Quote(value)
+	}
+	return chosen
 }
 
 // archiveAccess is an option for S3, with its names for the server and for the backup commands.

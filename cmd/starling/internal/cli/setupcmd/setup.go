@@ -18,21 +18,18 @@ func New(env *cmdenv.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "setup DIR",
 		Short: "Set up a production cluster with TLS, backups and self-healing",
-		Long: `Write the settings, certificates and keys of each machine to DIR/NAME, and print the commands that
-install them. DIR/admin gets the CA and copies of the keys. The cluster is named after DIR. The
-command initializes the archive, but contacts no node.
+		Long: `Write the settings, certificates and keys of each machine to DIR/NAME, and print the commands that install
+them. DIR/admin gets the CA and copies of the keys. The cluster is named after DIR. Every form can be repeated,
+and none replaces a file that you edited. --rotate repeats its phase until --finish has seen it on every node.
 
-Once the nodes run, --finish joins any new ones, enables backups, creates the bucket for leases, turns
-on self-healing if it could act for every member, and runs doctor. It leaves off what you have turned
-off. If the cluster is new and the archive has another one, it prints how to restore that and exits
-with code 7. The exit code is 9 if a wait or a check fails.
-
-Both forms can be repeated. Later runs add machines, and never replace a key or a file that you edited.`,
+Only --finish contacts the nodes. It checks that they use the files, joins new ones, creates the bucket for leases,
+enables backups and self-healing unless you have turned them off, and runs doctor. The exit code is 9 if a wait or
+a check fails. It is 7 if DIR lacks a running node, or if the cluster is new and the archive has another one.`,
 		Example: `  starling setup shop --nodes db1=10.0.0.1,db2=10.0.0.2,db3=10.0.0.3 --spares db4=10.0.0.4 \
     --archive s3://backups/shop --credentials s3.ini
   starling setup shop --finish
-  starling setup shop --nodes db5=10.0.0.5
-  starling setup shop --renew`,
+  starling setup shop --set log-level=debug
+  starling setup shop --rotate archive-key --archive s3://backups/shop2`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkFlags(cmd, args[0], finish, wait); err != nil {
@@ -59,6 +56,9 @@ Both forms can be repeated. Later runs add machines, and never replace a key or 
 	f.StringVar(&r.archiveCAFile, "archive-ca", "", "PEM file of private CA certificates to trust for the S3 endpoint")
 	f.BoolVar(&encrypt, "encrypt", false, "create a key that encrypts the nodes' data directories")
 	f.BoolVar(&r.renew, "renew", false, "renew the certificates of the nodes and of admin for a year")
+	f.StringArrayVar(&r.settings, "set", nil, "a server setting for all nodes, as KEY=VALUE, or KEY= for its default; can be repeated")
+	f.StringSliceVar(&r.hosts, "host", nil, "names or addresses to add to every node's certificate, such as a load balancer's")
+	f.StringVar(&r.rotate, "rotate", "", "begin or continue to replace a key: data-key, archive-key (with a new --archive) or ca")
 	f.BoolVar(&finish, "finish", false, "complete the running cluster")
 	f.DurationVar(&wait, "wait", 10*time.Minute, "with --finish, how long to wait for the nodes and for each later step")
 	f.VisitAll(func(flag *pflag.Flag) {
