@@ -28,20 +28,17 @@ const (
 	tokenFileRefreshInterval = time.Second
 	// renewRetryDelay is how long a failure to get a token is cached, so that an incorrect password
 	// is not resent with every call. If the Client still has a valid token, it waits for the longer
-	// tokenRefreshInterval instead.
+	// tokenRefreshInterval instead. The rejection of a rejected token's replacement counts as such
+	// a failure.
 	renewRetryDelay = time.Second
-	// When a node rejects the bearer token, the Client fetches a new token only if the rejected
-	// token is at least minTokenAgeToReplace old. If a token that was just fetched is rejected,
-	// fetching again would not help.
-	minTokenAgeToReplace = 10 * time.Second
 )
 
 // WithToken authenticates the Client with a bearer token instead of a certificate. Create tokens
 // with "starling user token" or [Client.CreateToken].
 //
 // The token function is called before the first request, about once a minute after that, and
-// whenever a node rejects the token. For a token in a file, use [WithTokenFile]. WithToken requires
-// [WithTLS], for which the CA certificate (ca.crt) is sufficient.
+// when a node rejects the token, but then at most once a second. For a token in a file, use
+// [WithTokenFile]. WithToken requires [WithTLS], for which the CA certificate (ca.crt) is sufficient.
 func WithToken(token func(context.Context) (string, error)) Option {
 	return func(o *options) { o.credential = tokenCredential(token, tokenRefreshInterval) }
 }
@@ -146,6 +143,8 @@ type cachedToken struct {
 	expires   time.Time // zero if unknown
 	// rejected is true if a node has rejected the token.
 	rejected bool
+	// isReplacement is true if the token was fetched because a node had rejected the previous one.
+	isReplacement bool
 }
 
 func (h *cachedToken) usable(now time.Time) bool {
@@ -167,9 +166,9 @@ func (k *credential) token(ctx context.Context, c *Client) (secret.Text, uint64,
 			return secret.Text{}, 0, statusClosing.Err()
 		}
 		if k.renewDone == nil && !k.failedRecently(now, pause) && (!usable || !now.Before(k.cached.renewAt)) {
-			done := make(chan struct{})
+			done, isReplacement := make(chan struct{}), k.cached.rejected
 			k.renewDone = done
-			c.wg.Go(func() { k.renew(c, done) })
+			c.wg.Go(func() { k.renew(c, done, isReplacement) })
 		}
 		token, generation, renewDone, err := k.cached.token, k.generation.Load(), k.renewDone, k.lastRenewErr
 		k.mu.Unlock()
@@ -204,7 +203,7 @@ func (k *credential) close() {
 
 // renew fetches a new token. It uses its own timeout, because the waiting calls may have shorter
 // deadlines.
-func (k *credential) renew(c *Client, done chan struct{}) {
+func (k *credential) renew(c *Client, done chan struct{}, isReplacement bool) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.opts.timeout)
 	defer cancel()
 	next, err := k.fetchToken(ctx, c)
@@ -213,7 +212,7 @@ func (k *credential) renew(c *Client, done chan struct{}) {
 	if k.lastRenewErr = err; err != nil {
 		k.lastRenewFailedAt = time.Now()
 	} else {
-		next.fetchedAt = time.Now()
+		next.fetchedAt, next.isReplacement = time.Now(), isReplacement
 		if next.token.Reveal() != k.cached.token.Reveal() {
 			k.generation.Add(1)
 		}
@@ -243,7 +242,9 @@ func (k *credential) invalidateTokenForRetry(generation uint64) bool {
 		return false
 	case k.generation.Load() != generation || k.cached.rejected:
 		return true
-	case !isReplaced && (k.isReplaced != nil || now.Sub(k.cached.fetchedAt) < minTokenAgeToReplace):
+	case k.isReplaced != nil && !isReplaced:
+		return false
+	case k.isReplaced == nil && k.cached.isReplacement && now.Sub(k.cached.fetchedAt) < renewRetryDelay:
 		return false
 	}
 	k.cached.rejected = true

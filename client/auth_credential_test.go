@@ -68,15 +68,11 @@ func TestTokensAreRenewed(t *testing.T) {
 }
 
 // TestRejectedTokenIsReplacedOnce checks that the calls that shared a rejected token fetch only one
-// replacement, and that a freshly issued token is not replaced.
+// replacement, and that the replacement is not replaced at once.
 func TestRejectedTokenIsReplacedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		i := newFakeTokenIssuer(t, 12*time.Hour)
 		i.checkToken(t, "first", "1")
-		if i.invalidateTokenForRetry(1) {
-			t.Error("a token that was just made is replaced")
-		}
-		time.Sleep(minTokenAgeToReplace)
 		for range 2 { // two calls share the token
 			if !i.invalidateTokenForRetry(1) {
 				t.Error("a rejected token was not invalidated")
@@ -87,8 +83,11 @@ func TestRejectedTokenIsReplacedOnce(t *testing.T) {
 			t.Error("a call with the old token is not tried again")
 		}
 		i.checkToken(t, "after a late rejection of the old one", "2")
+		if i.invalidateTokenForRetry(i.currentGeneration()) {
+			t.Error("a replacement that was just made is replaced")
+		}
 
-		time.Sleep(minTokenAgeToReplace)
+		time.Sleep(renewRetryDelay)
 		i.err = errors.New("wrong password")
 		if i.currentGeneration() == 1 {
 			t.Error("sessions do not learn of a rejection")

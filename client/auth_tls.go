@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -51,11 +52,22 @@ func LoadTLS(dir string) (*tls.Config, error) {
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		files := last.Load() // already reloaded in this handshake, to verify the node's certificate
 		if err := files.verifyClientCert(); err != nil {
-			return nil, fmt.Errorf("invalid client certificate: %w", err)
+			return nil, fmt.Errorf("%s: %w", invalidCertificateText, err)
 		}
 		return &files.cert, nil
 	}
 	return config, nil
+}
+
+const invalidCertificateText = "invalid client certificate"
+
+// isCertificateRefusal reports whether a handshake has failed because of the client's certificate, according to a
+// node's TLS alert or to verifyClientCert. gRPC keeps only the text of such errors.
+func (e *Error) isCertificateRefusal() bool {
+	return e.isConnectionError() && slices.ContainsFunc([]string{
+		invalidCertificateText, "remote error: tls: bad certificate", "remote error: tls: expired certificate",
+		"remote error: tls: unknown certificate authority",
+	}, func(text string) bool { return strings.Contains(e.Message, text) })
 }
 
 // tlsFiles holds the parsed contents of a certificate directory.

@@ -135,7 +135,8 @@ func (c *Client) GetAt(ctx context.Context, bucket string, key Key, at time.Time
 
 // History returns an iterator over an item's state at the start of a period and its changes, oldest first.
 // It covers every bucket that had the name. Changes within one second are merged, and a write that changes
-// neither the value nor the expiration time is omitted. If an error occurs, the iterator yields it and stops.
+// neither the value nor the expiration time is omitted. If the connection breaks or the token is replaced, the
+// iterator continues after its last entry. After any other error, it yields the error and stops.
 //
 // The caller needs the read and manage permissions. A node reads the bucket's log since the last full backup
 // before the period, and charges those bytes to the caller's rate quota. Possible errors include [ErrArchive]
@@ -172,39 +173,53 @@ func (c *Client) readPast(
 		defer cancel()
 	}
 	op := callSpec{opName: opName, target: routeTarget{bucket: req.GetBucket()}, optionErr: o.validateRead()}
-	s, err := invoke(ctx, c, op, func(tryCtx context.Context, e *endpoint, _ ...grpc.CallOption) (pastStream, error) {
-		return openStream(ctx, tryCtx, e, e.kv.History, req)
-	})
-	defer s.close()
-	for reply := s.reply; err == nil; reply, err = nextPastReply(ctx, s, opName) {
-		if o.archiveProgress != nil {
-			o.archiveProgress(int64(reply.GetBytesRead()))
+	var position historyPosition
+	for {
+		request := position.resume(req)
+		s, err := invoke(ctx, c, op, func(tryCtx context.Context, e *endpoint, _ ...grpc.CallOption) (pastStream, error) {
+			return openStream(ctx, tryCtx, e, e.kv.History, request)
+		})
+		if err != nil {
+			return err
 		}
-		if event := historyEventFromProto(reply); event != (HistoryEvent{}) && !yield(event, nil) {
+		broken := receivePast(ctx, s, opName, func(reply *pb.HistoryResponse) bool {
+			isNew := position.advance(reply)
+			if o.archiveProgress != nil {
+				o.archiveProgress(int64(position.bytesRead()))
+			}
+			return !isNew || yield(historyEventFromProto(reply), nil)
+		})
+		if broken == nil {
 			return nil
 		}
-		if reply.GetUntilMs() != 0 {
-			_, _ = s.stream.Recv() // lets the call end, so that the node does not count it as canceled
-			return nil
+		if !c.shouldReopen(broken) || position.isStuck() {
+			return broken
 		}
 	}
-	return err
 }
 
 // pastStream is an open History call.
 type pastStream = replyStream[pb.HistoryResponse]
 
-func nextPastReply(ctx context.Context, s pastStream, opName string) (*pb.HistoryResponse, error) {
-	reply, err := s.stream.Recv()
-	switch {
-	case err == nil:
-		return reply, nil
-	case ctx.Err() != nil:
-		return nil, contextError(ctx, opName)
-	case errors.Is(err, io.EOF):
-		err = status.Error(codes.Unavailable, "the node closed the stream")
+// receivePast passes the replies of s to handle until that returns false, and closes s.
+func receivePast(ctx context.Context, s pastStream, opName string, handle func(*pb.HistoryResponse) bool) *Error {
+	defer s.close()
+	for reply := s.reply; handle(reply); {
+		next, err := s.stream.Recv() // after the last reply, this keeps the node from counting the call as canceled
+		switch {
+		case reply.GetUntilMs() != 0:
+			return nil
+		case err == nil:
+			reply = next
+			continue
+		case ctx.Err() != nil:
+			return contextError(ctx, opName)
+		case errors.Is(err, io.EOF):
+			err = status.Error(codes.Unavailable, "the node closed the stream")
+		}
+		return newError(opName, s.addr, status.Convert(err))
 	}
-	return nil, newError(opName, s.addr, status.Convert(err))
+	return nil
 }
 
 func historyEventFromProto(r *pb.HistoryResponse) HistoryEvent {

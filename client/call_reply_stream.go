@@ -14,8 +14,6 @@ type replyStream[R any] struct {
 	cancel context.CancelFunc
 	addr   string
 	reply  *R // the result of the last receive
-	// tokenGeneration identifies the bearer token that opened a change feed.
-	tokenGeneration uint64
 }
 
 // openStream opens a stream that lasts until ctx is done, and receives its first reply within tryCtx.
@@ -51,6 +49,13 @@ func (s replyStream[R]) close() {
 	if s.cancel != nil {
 		s.cancel()
 	}
+}
+
+// shouldReopen reports whether an open stream may have ended only because its credential has. A stream keeps the token
+// that opened it, and a node closes a connection when its certificate expires. The new stream has the current
+// credential, so its opening fails if that is refused too. A Gateway has only the credential of its caller.
+func (c *Client) shouldReopen(ended *Error) bool {
+	return !c.isGateway && (ended.Reason == reasonUnauthenticated || ended.isConnectionError())
 }
 
 // valuesContext takes its cancellation from the embedded Context and its values from another. A

@@ -110,16 +110,15 @@ func (c *Client) Watch(
 // changeStream holds the stream of a change feed and the position at which to resume if the stream
 // breaks.
 type changeStream struct {
-	client          *Client
-	bucket          string
-	options         WatchOptions
-	callOpts        *callOptions
-	rawCallOpts     []CallOption // the caller's options, passed on to the initial Scan
-	backoff         retryBackoff
-	stream          grpc.ServerStreamingClient[pb.WatchResponse]
-	addr            string             // the node that last served the stream; empty at first
-	cancel          context.CancelFunc // closes the stream
-	tokenGeneration uint64             // identifies the bearer token that opened the stream
+	client      *Client
+	bucket      string
+	options     WatchOptions
+	callOpts    *callOptions
+	rawCallOpts []CallOption // the caller's options, passed on to the initial Scan
+	backoff     retryBackoff
+	stream      grpc.ServerStreamingClient[pb.WatchResponse]
+	addr        string             // the node that last served the stream; empty at first
+	cancel      context.CancelFunc // closes the stream
 	// quorumFailures counts the streams that ended with a quorum or disk-full error. It is reset
 	// whenever the feed's checkpoint advances.
 	quorumFailures int
@@ -253,12 +252,11 @@ func (s *changeStream) next(ctx context.Context) (*pb.WatchResponse, error) {
 			err = status.Error(codes.Unavailable, "the node closed the stream")
 		}
 		failed := failedAttempt{err: newError("watch", s.addr, status.Convert(err)), maybeSent: true}
-		hasNewToken := failed.err.Reason == reasonUnauthenticated &&
-			s.client.opts.credential.invalidateTokenForRetry(s.tokenGeneration)
 		if failed.err.Is(ErrQuorum) || failed.err.Reason == reasonDiskFull {
 			s.quorumFailures++
 		}
-		if failed.retryActionFor(kindRead) == noRetry && !hasNewToken || s.quorumFailures == maxQuorumFailures {
+		isFinal := failed.retryActionFor(kindRead) == noRetry && !s.client.shouldReopen(failed.err)
+		if isFinal || s.quorumFailures == maxQuorumFailures {
 			return nil, failed.err
 		}
 		select {
@@ -278,7 +276,7 @@ func (s *changeStream) reopen(ctx context.Context) (*pb.WatchResponse, error) {
 		reply, err := s.open(ctx, max(time.Until(deadline), time.Nanosecond))
 		e, failed := errors.AsType[*Error](err)
 		wait := s.backoff.next()
-		if !failed || s.client.isGateway || e.Code != codes.Unavailable || e.Is(ErrQuorum) ||
+		if !failed || s.client.isGateway || e.Code != codes.Unavailable || e.Is(ErrQuorum) || e.Is(ErrPermission) ||
 			time.Until(deadline) <= 2*wait {
 			return reply, err
 		}
@@ -301,15 +299,12 @@ func (s *changeStream) open(ctx context.Context, timeout time.Duration) (*pb.Wat
 	s.close()
 	opened, err := invoke(ctx, s.client, op,
 		func(tryCtx context.Context, e *endpoint, _ ...grpc.CallOption) (replyStream[pb.WatchResponse], error) {
-			generation := s.client.opts.credential.currentGeneration()
-			opened, err := openStream(ctx, tryCtx, e, e.kv.Watch, request)
-			opened.tokenGeneration = generation
-			return opened, err
+			return openStream(ctx, tryCtx, e, e.kv.Watch, request)
 		})
 	if err != nil {
 		return nil, err
 	}
-	s.stream, s.cancel, s.addr, s.tokenGeneration = opened.stream, opened.cancel, opened.addr, opened.tokenGeneration
+	s.stream, s.cancel, s.addr = opened.stream, opened.cancel, opened.addr
 	return opened.reply, nil
 }
 

@@ -69,10 +69,13 @@ func (s *sessionMux) wakeWriter() {
 }
 
 // callErrorFromStreamStatus converts the final status of a stream to the error for one of its
-// calls. A node that is shutting down reports NOT_READY, which guarantees that it has not executed
-// any unanswered call. After any other failure, the outcome of a sent call is unknown.
+// calls. A node that is shutting down reports NOT_READY, and one that rejects the stream's token reports
+// UNAUTHENTICATED. Both guarantee that it has not executed any unanswered call. After any other failure, the
+// outcome of a sent call is unknown.
 func callErrorFromStreamStatus(end *status.Status, sent bool) error {
-	if cause := newError("", "", end); sent && cause.Reason != reasonNotReady && !cause.fromUnusableNode() {
+	cause := newError("", "", end)
+	isRefusal := cause.Reason == reasonNotReady || cause.Reason == reasonUnauthenticated || cause.fromUnusableNode()
+	if sent && !isRefusal {
 		// Drop the stream's error reason. The retry logic could take it as proof that this call had
 		// no effect.
 		end = status.New(end.Code(), end.Message())

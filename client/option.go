@@ -93,7 +93,8 @@ func RefreshEvery(d time.Duration) Option {
 }
 
 // MaxTries sets the maximum number of attempts per call. A value of 1 or less disables retries. The
-// default is [DefaultTries].
+// default is [DefaultTries]. A call gets one more attempt if its token has been replaced, or if it waits for a
+// change and its connection breaks.
 func MaxTries(n int) Option {
 	return func(o *options) { o.maxAttempts = max(n, 1) }
 }

@@ -73,7 +73,8 @@ const (
 )
 
 // probeLoop periodically probes the nodes that have failed or were marked slow, to find out when they
-// have recovered without risking a user's call on them.
+// have recovered without risking a user's call on them. It also replaces the connections whose
+// certificates are about to expire.
 func (d *discovery) probeLoop(ctx context.Context) {
 	var probes sync.WaitGroup
 	defer probes.Wait()
@@ -85,6 +86,7 @@ func (d *discovery) probeLoop(ctx context.Context) {
 			return
 		case <-ticker.C:
 		}
+		d.pool.renewConnections(time.Now())
 		for _, addr := range d.pool.failedAndDue(time.Now()) {
 			probes.Go(func() { _, _ = d.fetchRing(ctx, addr) }) // an answer marks the node healthy
 		}

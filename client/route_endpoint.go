@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"crypto/tls"
 	"maps"
 	"math"
 	"slices"
@@ -43,6 +44,8 @@ type endpoint struct {
 	clusterVerifier   *clusterVerifier
 	// mux multiplexes single-item calls over one KV.Session gRPC stream.
 	mux sessionMux
+	// certificate is nil unless the connection has presented a client certificate that can be reloaded.
+	certificate atomic.Pointer[presentedCertificate]
 	// probeAtNanos is 0 unless the node has failed. Other nodes are then tried first, and the node is probed at
 	// this time, in Unix nanoseconds.
 	probeAtNanos       atomic.Int64
@@ -101,6 +104,7 @@ type endpointPool struct {
 	mu        sync.Mutex
 	endpoints map[string]*endpoint
 	spares    map[string][]*endpoint // further connections to an address; see endpointExcept
+	retired   []retiredEndpoint
 	closed    bool
 
 	sessionGoroutines   sync.WaitGroup // tracks the readers and writers of all KV.Session streams
@@ -144,7 +148,7 @@ func (p *endpointPool) dialEndpoint(addr string, host *hostName, slot int) (*end
 	e := &endpoint{addr: addr, host: host, slot: slot, clusterVerifier: check}
 	dialOpts := append(p.options.credential.dialOptions(p.client),
 		grpc.WithContextDialer(check.countDials(e.host.dialer(&p.options, slot))))
-	conn, err := connect(addr, &p.options, check, &e.mux.received, dialOpts...)
+	conn, err := connect(addr, &p.options, e.observeCertificate(p.options.tls), check, &e.mux.received, dialOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -256,6 +260,10 @@ func (e *endpoint) close() {
 func (p *endpointPool) close() {
 	p.mu.Lock()
 	p.closed = true
+	for _, e := range p.retired {
+		e.close()
+	}
+	p.retired = nil
 	p.mu.Unlock()
 	p.closeAllExcept(nil)
 	p.sessionGoroutines.Wait()
@@ -270,14 +278,15 @@ const (
 
 // connect creates a gRPC connection. All of the client's connections are created here.
 func connect(
-	addr string, o *options, verifier *clusterVerifier, meter *trafficMeter, dialOpts ...grpc.DialOption,
+	addr string, o *options, tlsConfig *tls.Config, verifier *clusterVerifier, meter *trafficMeter,
+	dialOpts ...grpc.DialOption,
 ) (*grpc.ClientConn, error) {
 	if o.tracer.Parent != nil {
 		dialOpts = append(dialOpts, grpc.WithChainUnaryInterceptor(o.tracer.traceparentInterceptor))
 	}
 	security := insecure.NewCredentials()
-	if o.tls != nil {
-		security = credentials.NewTLS(o.tls)
+	if tlsConfig != nil {
+		security = credentials.NewTLS(tlsConfig)
 	}
 	return grpc.NewClient("passthrough:///"+addr, append(dialOpts,
 		grpc.WithTransportCredentials(meteredCredentials{security, meter}),

@@ -222,6 +222,9 @@ func TestTokenAuthentication(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
+	if logins != 1 {
+		t.Errorf("got %d logins, want 1: a wrong password is no reason to replace the token", logins)
+	}
 	// A token determines the caller's identity, even if the connection has another user's
 	// certificate.
 	if _, err := g.mustOpenClient(g.adminCertDir, client.WithToken(staticSecret(token.Text()))).
@@ -303,7 +306,7 @@ func TestTokenRefresh(t *testing.T) {
 		tokenRequests++
 		ttl := time.Hour
 		if tokenRequests == 1 {
-			ttl = 12 * time.Second // exceeds the minimum age at which a client refreshes a token
+			ttl = 3 * time.Second
 		}
 		token, err := admin.CreateToken(ctx, "admin", ttl)
 		return token.Text(), err
@@ -312,7 +315,7 @@ func TestTokenRefresh(t *testing.T) {
 	if _, err := c.Put(ctx, "default", key, []byte("v")); err != nil {
 		t.Fatal(err)
 	}
-	for began := time.Now(); time.Since(began) < 15*time.Second; time.Sleep(20 * time.Millisecond) {
+	for began := time.Now(); time.Since(began) < 5*time.Second; time.Sleep(20 * time.Millisecond) {
 		if _, err := c.Get(ctx, "default", key); err != nil {
 			t.Fatalf("after %v and %d tokens: %v", time.Since(began), tokenRequests, err)
 		}
