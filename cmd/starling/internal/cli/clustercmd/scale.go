@@ -175,7 +175,7 @@ func IsTransient(err error) bool {
 		context.DeadlineExceeded,
 	} {
 		if errors.Is(err, transient) {
-			return true
+			return !errors.Is(err, client.ErrPermission) // as for an expired certificate
 		}
 	}
 	return false

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync/atomic"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/base/keyfile"
@@ -86,24 +87,33 @@ func (env *Env) TokenAuthOption(tlsConfig *tls.Config) (client.Option, error) {
 			return nil, nil
 		}
 	}
-	token := env.token
-	// Cache the token in env for later connections, because the token file may be a pipe, which can
-	// be read only once.
-	if token.Reveal() == "" {
-		var err error
-		if token, err = readToken(path); err != nil {
+	// Later connections share the first read, because the token file may be a pipe.
+	if env.token == nil {
+		first, err := readToken(path)
+		if err != nil {
 			return nil, &UsageError{Err: err}
 		}
-		env.token = token
+		env.token = &tokenFile{path: path}
+		env.token.last.Store(&first)
 	}
-	return client.WithToken(func(context.Context) (string, error) {
-		// Reread the file to pick up a replaced token. If that fails, as it does for a pipe, keep
-		// using the previous token.
-		if next, err := readToken(path); err == nil {
-			token = next
+	token := env.token
+	return client.WithToken(func(context.Context) (string, error) { return token.current().Reveal(), nil }), nil
+}
+
+// tokenFile is a token that can be replaced while the command runs. It is safe for concurrent use.
+type tokenFile struct {
+	path string
+	last atomic.Pointer[secret.Text]
+}
+
+// current returns the file's token, or the last good one if the file is unusable or can be read only once.
+func (f *tokenFile) current() secret.Text {
+	if info, err := os.Stat(f.path); err == nil && info.Mode().IsRegular() {
+		if next, err := readToken(f.path); err == nil {
+			f.last.Store(&next)
 		}
-		return token.Reveal(), nil
-	}), nil
+	}
+	return *f.last.Load()
 }
 
 func readToken(path string) (secret.Text, error) {

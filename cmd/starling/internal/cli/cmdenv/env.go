@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/starling-db/starling/internal/base/keyfile"
-	"github.com/starling-db/starling/internal/security/secret"
 )
 
 // Streams holds a command's standard streams, environment variables and network dialer, so that
@@ -52,8 +51,8 @@ type Env struct {
 	// passwordReader reads passwords from stdin, one per line. It is created on first use and then
 	// reused, because it may have buffered the next password.
 	passwordReader *bufio.Reader
-	// token is the access token loaded from --token-file or from a saved login.
-	token secret.Text
+	// token is the access token loaded from --token-file or from a saved login, or nil.
+	token *tokenFile
 	// clientWarning guards the warning of client.Open.
 	clientWarning sync.Once
 

@@ -22,6 +22,7 @@ func TestExitCodes(t *testing.T) {
 		client.ErrTooOld: ExitPrecondition,
 		errors.Join(client.ErrQuorum, client.ErrOutcomeUnknown):       ExitOutcomeUnknown,
 		errors.Join(client.ErrOutcomeUnknown, client.ErrConnect):      ExitOutcomeUnknown,
+		errors.Join(client.ErrConnect, client.ErrPermission):          ExitPermission,
 		errors.Join(client.ErrOutcomeUnknown, client.ErrPermission):   ExitOutcomeUnknown,
 		errors.Join(client.ErrUnsupported, client.ErrInvalidArgument): ExitUsage,
 		Usagef("x"): ExitUsage, io.EOF: ExitFailed, &SilentError{Code: 5}: ExitNotFound,

@@ -15,9 +15,9 @@ import (
 
 // HTTPClient is a client for the nodes' HTTP ports that uses the command's certificate or token.
 type HTTPClient struct {
-	client      *http.Client
-	scheme      string
-	accessToken string
+	client *http.Client
+	scheme string
+	token  *tokenFile // nil if the command has none
 }
 
 // NewHTTPClient returns an HTTP client for the nodes, with the given time limit for each request.
@@ -26,7 +26,7 @@ func (env *Env) NewHTTPClient(timeout time.Duration) (*HTTPClient, error) {
 	// Keep-alives are disabled because each node receives only a few requests.
 	transport := &http.Transport{DisableKeepAlives: true, DisableCompression: true}
 	p := &HTTPClient{
-		client: &http.Client{Timeout: timeout, Transport: transport}, scheme: "http", accessToken: env.token.Reveal(),
+		client: &http.Client{Timeout: timeout, Transport: transport}, scheme: "http", token: env.token,
 	}
 	if env.CertDir == "" {
 		return p, nil
@@ -82,8 +82,8 @@ func (p *HTTPClient) fetch(
 	if err != nil {
 		return nil, nil, err
 	}
-	if p.accessToken != "" {
-		request.Header.Set("Authorization", "Bearer "+p.accessToken)
+	if p.token != nil {
+		request.Header.Set("Authorization", "Bearer "+p.token.current().Reveal())
 	}
 	reply, err := p.client.Do(request)
 	if err != nil {
