@@ -7,7 +7,7 @@ const { EventParser } = require('./events.js');
 const { networkError } = require('./exchange.js');
 const { itemFromJson } = require('./item.js');
 const { READ, withOptions, withParameter } = require('./options.js');
-const { backoff, blamesAddress, isRefusal, isTransient } = require('./retry.js');
+const { backoff, blamesAddress, blamesCredentials, isRefusal, isTransient } = require('./retry.js');
 
 /**
  * - `change`: an item was written, or deleted if it does not exist. Changes can repeat.
@@ -106,8 +106,8 @@ async function* follow(dispatcher, route, codec, options, calledAt = performance
         continue;
       }
       if (reply && blamesAddress(error)) cluster.noteFailure(reply.endpoint, error.reason);
-      // A refusal ends the call above only after all addresses have refused.
-      if (!isTransient(error) && !(reply && isRefusal(error))) throw error;
+      // An open stream has only one address and its first token. The call above tries the others, and the current one.
+      if (!isTransient(error) && !(reply && (isRefusal(error) || blamesCredentials(error)))) throw error;
       await scope.sleep((Number(error.metadata.retry_after_ms) || 0) + backoff(failures++, Math.random()));
     }
   }

@@ -75,6 +75,7 @@ class FeaturesTest(ClientTest):
         self.node.script = [events(state(1), entry(5)), events(state(2), entry(5), entry(7), ("end", {}))]
         changes = await self.collect(self.bucket.history("k"))
         self.assertEqual([change.happened_at.second for change in changes], [1, 5, 7])
+        self.assertEqual(self.node.sent("since"), [None, entry(1)[1]["at"]])
 
     async def test_history_reports_an_error_in_the_stream(self):
         self.node.script = [events(entry(1), ("problem", {"reason": "FORBIDDEN", "detail": ""}))]

@@ -214,7 +214,8 @@ class Attempts:
             detail, sent = f"node {node.address}: {reply.detail}", attempt.exchange.sent
             if reply.reason == "UNEXPECTED_RESPONSE":
                 return unexpected(detail, sent)
-            return failure(reply.reason, detail, sent)
+            # In TLS 1.3, the refusal of a certificate arrives after the request was sent.
+            return failure(reply.reason, detail, sent and reply.reason != "UNTRUSTED")
         try:
             overlap = Overlap(attempt.number == self._count, len(self._open) == 1)
             if failed := self._call.check(reply, attempt.part, attempt.expiry, overlap):

@@ -23,6 +23,9 @@ _PIECES_PER_STEP = 64  # then other attempts and tasks get their turn
 _LARGE_REQUEST_BYTES = 1 << 14
 _DRAIN_CHECK_SECONDS = 0.1
 _FIRST_CONNECT_SECONDS = 0.5
+_CERTIFICATE_ALERTS = (
+    "SSLV3_ALERT_BAD_CERTIFICATE", "SSLV3_ALERT_CERTIFICATE_EXPIRED", "TLSV1_ALERT_UNKNOWN_CA",
+)
 
 
 class NoResponse(NamedTuple):
@@ -51,6 +54,9 @@ def _describe(error: OSError) -> NoResponse:
     # Python has no name for the second of these errors, so only OpenSSL's text identifies it.
     if "wrong version number" in str(error) or "no application protocol" in str(error):
         return NoResponse("UNEXPECTED_RESPONSE", f"the port does not speak HTTP/1.1 over TLS: {error}")
+    if getattr(error, "reason", None) in _CERTIFICATE_ALERTS:
+        detail = f"the node refused the client's certificate, which may have expired: {error}"
+        return NoResponse("UNTRUSTED", detail, tls_failed=True)
     reason = "UNTRUSTED" if isinstance(error, ssl.SSLCertVerificationError) else "UNREACHABLE"
     return NoResponse(reason, str(error), tls_failed=True)
 

@@ -7,7 +7,7 @@ from typing import Any, AsyncGenerator, Generic, Iterator
 from ._call import STREAM, Call
 from ._items import Items
 from ._process import now
-from ._retry import Action, backoff, problem_failure
+from ._retry import backoff, ends_stream, problem_failure
 from ._values import Checkpoint, Item, Name, Reset, V
 from ._wire import Fields, parse_item, time_text, url_key
 from .errors import UnavailableError, WatchTooOldError
@@ -91,7 +91,7 @@ class Feed(Generic[V]):
                     elif event == "reset":
                         yield Reset()
                     elif event == "problem":
-                        if (failed := problem_failure(data)).action is Action.FAIL:
+                        if ends_stream(failed := problem_failure(data)):
                             raise failed.error
                         return
                     if "id" in fields:

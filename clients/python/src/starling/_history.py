@@ -11,7 +11,7 @@ from ._feed import EventParser
 from ._items import Items
 from ._observe import log
 from ._process import now
-from ._retry import Action, backoff, failure, problem_failure
+from ._retry import backoff, ends_stream, failure, problem_failure
 from ._values import Item, Key, V
 
 # A node sends a progress event every ten seconds, and can be silent until the first.
@@ -80,11 +80,13 @@ async def history(
                             (on_notice or _log_notice)(_notice(data))
                         elif data["at"] >= latest:  # the default period, and its first state, move with time
                             latest = data["at"]
+                            if data["change"] == "state" and not params["since"]:
+                                params = params | {"since": latest}  # a later start would skip changes
                             yield _change(bucket, key, data)
                         deadline = now() + timeout
         finally:
             stream.close()
-        if failed.action is Action.FAIL or now() + (delay := next(delays)) >= deadline:
+        if ends_stream(failed) or now() + (delay := next(delays)) >= deadline:
             raise failed.error
         await bucket._dispatcher.transport.sleep(delay)
 

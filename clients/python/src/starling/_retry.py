@@ -74,6 +74,14 @@ def problem_failure(problem: Fields) -> Failure:
     return Failure(error, action, problem.get("outcome") == "unknown")
 
 
+def ends_stream(failed: Failure) -> bool:
+    """Report whether a problem in an open stream is final.
+
+    A stream keeps the token that opened it. The next request has the current one, or else is refused.
+    """
+    return failed.action is Action.FAIL and failed.error.reason != "UNAUTHENTICATED"
+
+
 def outcome_unknown(cause: errors.StarlingError) -> errors.OutcomeUnknownError:
     error = errors.OutcomeUnknownError(
         f"the write's outcome is unknown: {cause}", "OUTCOME_UNKNOWN", cause.metadata)
