@@ -41,7 +41,7 @@ type goRequest struct {
 		Wait      *int64 `json:"wait_ms"`
 		IfAbsent  bool   `json:"if_absent"`
 		Prefix    []byte
-		Since     time.Time
+		Since     string
 		Record    bool
 		Timeout   int64 `json:"timeout_ms"`
 		TTL       int64 `json:"ttl_ms"`
@@ -54,7 +54,7 @@ type goRequest struct {
 type goDriver struct {
 	clients sync.Map // *client.Client by name
 	logs    sync.Map // *goAttemptLog by the name of the client
-	leases  sync.Map // context.CancelFunc by request ID
+	held    sync.Map // the context.CancelFunc that releases a lease or a paused scan, by request ID
 
 	mu     sync.Mutex
 	output *json.Encoder
@@ -85,6 +85,9 @@ func describeGoError(err error) libraryError {
 	}
 	if errors.Is(err, lease.ErrHeld) {
 		described.Reason, described.Outcome = "LEASE_HELD", "rejected"
+	}
+	if errors.Is(err, client.ErrPermission) {
+		described.Type = "permission"
 	}
 	if errors.Is(err, client.ErrOutcomeUnknown) {
 		described.Outcome = "unknown"
@@ -126,6 +129,10 @@ func (d *goDriver) call(ctx context.Context, r goRequest) (_ any, err error) {
 		return item{Values: [][]byte{version.Value}}, nil
 	case "watch":
 		err = d.watch(ctx, c, r)
+	case "history":
+		return readHistory(ctx, c, r)
+	case "paused_scan":
+		return d.scanWithPause(ctx, c, r)
 	case "transact":
 		err = transact(ctx, c, r.Actions)
 	case "close":
@@ -157,7 +164,7 @@ func (d *goDriver) call(ctx context.Context, r goRequest) (_ any, err error) {
 	case "lease":
 		err = d.hold(ctx, c, r)
 	case "release":
-		release, _ := d.leases.Load(r.Target)
+		release, _ := d.held.Load(r.Target)
 		release.(context.CancelFunc)()
 	default:
 		err = fmt.Errorf("the Go driver lacks the operation %s", r.Op)
@@ -212,7 +219,7 @@ func (d *goDriver) hold(ctx context.Context, c *client.Client, r goRequest) erro
 	}
 	wanted, release := context.WithCancel(ctx)
 	defer release()
-	d.leases.Store(r.ID, release)
+	d.held.Store(r.ID, release)
 	d.send(fields{"id": r.ID, "event": event{Type: "held"}})
 	select {
 	case <-wanted.Done():
@@ -223,8 +230,44 @@ func (d *goDriver) hold(ctx context.Context, c *client.Client, r goRequest) erro
 	}
 }
 
+func (d *goDriver) scanWithPause(ctx context.Context, c *client.Client, r goRequest) (sortKeys []string, _ error) {
+	paused, release := context.WithCancel(ctx)
+	defer release()
+	d.held.Store(r.ID, release)
+	for page, err := range c.Scan(ctx, r.Bucket, client.ScanOptions{}) {
+		if err != nil {
+			return nil, err
+		}
+		for _, each := range page.Items {
+			if sortKeys = append(sortKeys, string(each.Key.Sort)); len(sortKeys) == 1 {
+				d.send(fields{"id": r.ID, "event": event{Type: "paused"}})
+				<-paused.Done()
+			}
+		}
+	}
+	return sortKeys, nil
+}
+
+func readHistory(ctx context.Context, c *client.Client, r goRequest) (changes []item, _ error) {
+	for e, err := range c.History(ctx, r.Bucket, r.Key.goKey(), client.HistoryOptions{}) {
+		if err != nil {
+			return nil, err
+		}
+		if e.Entry != nil {
+			changes = append(changes, itemOf(&client.Result{Versions: e.Entry.Versions}))
+		}
+	}
+	return changes, nil
+}
+
 func (d *goDriver) watch(ctx context.Context, c *client.Client, r goRequest) error {
-	for changes, err := range c.Watch(ctx, r.Bucket, client.WatchOptions{From: r.Options.Since, Prefix: r.Options.Prefix}) {
+	options := client.WatchOptions{Beginning: r.Options.Since == "beginning", Prefix: r.Options.Prefix}
+	if r.Options.Since != "" && !options.Beginning {
+		if err := options.From.UnmarshalText([]byte(r.Options.Since)); err != nil {
+			return err
+		}
+	}
+	for changes, err := range c.Watch(ctx, r.Bucket, options) {
 		if err != nil {
 			return err
 		}

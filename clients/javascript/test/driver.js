@@ -120,6 +120,15 @@ const reads = {
   snapshot: async (r) => (await r.db.snapshot(r.keys.map((key) => [r.bucket, key]), r.options)).map(r.item),
   query: (r) => collect(r.bucket.query(r.partition, r.options), r.item),
   scan: (r) => collect(r.bucket.scan(r.options), r.item),
+  async paused_scan(r) {
+    const sortKeys = [];
+    for await (const { key } of r.bucket.scan({ ...r.options, pageSize: 1 })) {
+      if (sortKeys.push(String(Buffer.from(key[1]))) > 1) continue;
+      r.emit({ type: 'paused' });
+      await new Promise((resolve) => releases.set(r.id, resolve));
+    }
+    return sortKeys;
+  },
   query_index: (r) => collect(r.bucket.queryIndex(r.index, { ...r.options, equal: r.equal }), r.item),
   counter_get: async (r) => String(await r.bucket.counter(r.key).get(r.options)),
   number_get: async (r) => String(await r.bucket.getNumber(r.key, r.options)),

@@ -195,6 +195,8 @@ class Request:
                 return await done(self.db.snapshot([(bucket, key) for key in keys], **options))
             case "scan":
                 return [item async for item in each(bucket.scan(**options))]
+            case "paused_scan":
+                return await self.paused_scan(bucket)
             case "query_index":
                 return [item async for item in each(bucket.query_index(f["index"], f["equal"], **options))]
             case "watch":
@@ -219,6 +221,16 @@ class Request:
                 await done((asyncio if ASYNC else time).sleep(0.01))
             if lease.lost.is_set():
                 self.emit(event={"type": "lost"})
+
+    async def paused_scan(self, bucket):
+        sort_keys = []
+        async for item in each(bucket.scan(page_size=1)):
+            sort_keys.append(item.key[1].decode())
+            if len(sort_keys) == 1:
+                self.emit(event={"type": "paused"})
+            while self.fields["id"] not in released:
+                await done((asyncio if ASYNC else time).sleep(0.05))
+        return sort_keys
 
     async def watch(self, bucket):
         async for event in each(bucket.watch(**self.options)):
