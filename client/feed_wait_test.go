@@ -81,6 +81,28 @@ func TestWaitChange(t *testing.T) {
 	})
 }
 
+func TestWaitChangeOutlastsLateReply(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster)
+		linearBucket, key := createLinearizableBucket(t, c), client.NewKey("k", "")
+		cluster.InterceptReplies(func(_ context.Context, method string, _ any) error {
+			if method == "WaitChange" {
+				time.Sleep(200 * time.Millisecond)
+			}
+			return nil
+		})
+		waiting := startWaitChange(t.Context(), c, linearBucket, key, client.Dot{})
+		time.Sleep(35 * time.Second)
+		if _, err := c.Put(t.Context(), linearBucket, key, nil); err != nil {
+			t.Fatal(err)
+		}
+		if got := <-waiting; got.err != nil || got.version == nil {
+			t.Errorf("after a poll has timed out: %+v", got)
+		}
+	})
+}
+
 func TestWaitChangeErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := startCluster(t, 1)
