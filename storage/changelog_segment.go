@@ -361,6 +361,12 @@ func (sl *BackupChangeLog) applyInSegment(b *batch, apply func() error) error {
 	return apply()
 }
 
+// hasFinishedBetween reports whether the open segment would hold a write at the time newer, but not one at the time older.
+// The caller must hold sl.mu. lastBoundary cannot tell, because it is ahead of the clock during the first segment.
+func (sl *BackupChangeLog) hasFinishedBetween(older, newer causal.HLC) bool {
+	return sl.openSegment != nil && older <= sl.openSegment.Start && sl.openSegment.Start < newer
+}
+
 // openSegmentStart returns the start of the open segment, or the maximum if segments are disabled.
 func (sl *BackupChangeLog) openSegmentStart() causal.HLC {
 	sl.mu.RLock()

@@ -11,7 +11,7 @@ func (s *Store) provenTimestamp(clock *causal.Clock, proof *causal.Proof, h, aft
 	}
 	// The latch was free during the lookup. Meanwhile, a watermark round may have closed the proven timestamp, which after
 	// reflects, or its backup log segment may have been finished. Neither would ever see the write.
-	if proof.Timestamp > max(after, causal.HLC(s.segments.lastBoundary.Load())) {
+	if proof.Timestamp > after && !s.segments.hasFinishedBetween(proof.Timestamp, h) {
 		return proof.Timestamp, nil
 	}
 	return 0, &causal.UnprovenError{Timestamp: h}

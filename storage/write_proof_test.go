@@ -54,6 +54,20 @@ func TestProvenTimestampDoesNotSlipBehind(t *testing.T) {
 	}
 }
 
+// The first segment after a restart ends later than others, so that a write could repeat its lookup until then.
+func TestProvenTimestampIsStoredInFirstSegment(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	s.time.advance(time.Duration(1900-s.time.ms.Load()%1000) * time.Millisecond) // the maximum offset reaches the next second
+	must(t, s.BackupChangeLog().Start(t.Context(), s.advanceClock(t, time.Millisecond)))
+	p := s.fixTimestamp(t, PutRequest{Key: testKey("k", ""), Policy: causal.LastWriteWins, Write: s.newWrite("v")})
+	if boundary := causal.HLC(s.segments.lastBoundary.Load()); boundary <= p.Write.Proof.Timestamp {
+		t.Fatalf("the boundary %v is not ahead of the write", boundary)
+	}
+	if got, _, err := s.Put(t.Context(), p); err != nil || got.Version.Dot.HLC != p.Write.Proof.Timestamp {
+		t.Errorf("got the timestamp %v, %v; want %v", got.Version.Dot.HLC, err, p.Write.Proof.Timestamp)
+	}
+}
+
 func TestWriteThatLosesDuringItsLookupIsOverwritten(t *testing.T) {
 	for _, tc := range []struct {
 		policy              causal.Policy

@@ -47,7 +47,7 @@ var lateBugs = []Bug{
 }
 
 var lateEdits = []edit{
-	insertBefore("storage/write_proof.go", "if proof.Timestamp > max(",
+	insertBefore("storage/write_proof.go", "if proof.Timestamp > after &&",
 		`if proof.Timestamp != 0 && planted.Is("timestamp-after-lookup") { return h, nil }`),
 	insertBefore("coordinator/proof.go", "if proven[i] = tallies[i].isRuledOut();",
 		`if planted.Is("batch-timestamp-after-lookup") { fixedAt = c.clock.Peek() }`),
