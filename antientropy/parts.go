@@ -1,6 +1,7 @@
 package antientropy
 
 import (
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -43,4 +44,31 @@ func PartitionsFromProto(epoch *ring.Epoch, in []*peerpb.Parts) ([]GroupPartitio
 		}
 	}
 	return out, nil
+}
+
+// TimesToDeltas converts one time per partition to its wire form. Most partitions have the same time, so it
+// omits trailing zeros.
+func TimesToDeltas(times []causal.HLC) []int64 {
+	deltas := make([]int64, len(times))
+	var previous causal.HLC
+	for i, t := range times {
+		deltas[i], previous = int64(t-previous), t
+	}
+	for len(deltas) > 0 && deltas[len(deltas)-1] == 0 {
+		deltas = deltas[:len(deltas)-1]
+	}
+	return deltas
+}
+
+// TimesFromDeltas reverses TimesToDeltas. Without any deltas, it returns zeros.
+func TimesFromDeltas(deltas []int64, numPartitions int) []causal.HLC {
+	times := make([]causal.HLC, numPartitions)
+	var t causal.HLC
+	for i := range times {
+		if i < len(deltas) {
+			t += causal.HLC(deltas[i])
+		}
+		times[i] = t
+	}
+	return times
 }

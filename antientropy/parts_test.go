@@ -2,8 +2,10 @@ package antientropy
 
 import (
 	"math"
+	"slices"
 	"testing"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/ring"
 )
@@ -21,5 +23,16 @@ func TestParsePartsChecksRange(t *testing.T) {
 		if (err == nil) != valid {
 			t.Errorf("partition %d: got error %v, want valid = %t", partition, err, valid)
 		}
+	}
+}
+
+func TestTimesAsDeltas(t *testing.T) {
+	times := []causal.HLC{1 << 60, 1 << 60, 0, causal.MaxHLC, 7, 7, 7}
+	deltas := TimesToDeltas(times)
+	if got := TimesFromDeltas(deltas, len(times)); !slices.Equal(got, times) || len(deltas) != 5 {
+		t.Errorf("got %v from the deltas %v, want %v", got, deltas, times)
+	}
+	if got := TimesFromDeltas(nil, 2); !slices.Equal(got, []causal.HLC{0, 0}) {
+		t.Errorf("got %v from no deltas, want zeros", got)
 	}
 }

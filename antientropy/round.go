@@ -185,8 +185,7 @@ func (r *Round) OnTimestampClosed(id ring.NodeID, name string, reply *peerpb.Att
 	r.processIDs[id] = reply.GetProcess()
 	rebuilding, hinted := toSet(reply.GetRebuilding()), toSet(reply.GetHinted())
 	handingOver := toSet(reply.GetHandingOver())
-	gcThresholds := make([]uint64, len(parts)) // release 0.8 reports none
-	copy(gcThresholds, reply.GetPurgeLevels())
+	gcThresholds := TimesFromDeltas(reply.GetPurgeLevelDeltas(), len(parts)) // release 0.8 reports none
 	for i, p := range parts {
 		switch {
 		case rebuilding[i]:
@@ -198,7 +197,7 @@ func (r *Round) OnTimestampClosed(id ring.NodeID, name string, reply *peerpb.Att
 				"%s still holds undelivered hints for writes made before the anti-entropy watermark round", name)
 		case slices.Contains(p.Owners, id):
 			p.minOwnerLowWatermark = min(p.minOwnerLowWatermark, causal.HLC(reply.GetFloors()[i]))
-			p.minOwnerGCThreshold = min(p.minOwnerGCThreshold, causal.HLC(gcThresholds[i]))
+			p.minOwnerGCThreshold = min(p.minOwnerGCThreshold, gcThresholds[i])
 			p.maxOwnerLowWatermark = max(p.maxOwnerLowWatermark, causal.HLC(reply.GetFloors()[i]))
 		}
 	}

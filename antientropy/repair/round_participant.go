@@ -85,9 +85,10 @@ func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *peerpb.Att
 	if err != nil {
 		return nil, err
 	}
+	gcThresholds := make([]causal.HLC, len(parts))
 	for i, p := range parts {
 		c := r.opts.Watermarks.Get(p)
-		out.Floors, out.PurgeLevels = append(out.Floors, uint64(c.LowWatermark)), append(out.PurgeLevels, uint64(c.GCThreshold))
+		out.Floors, gcThresholds[i] = append(out.Floors, uint64(c.LowWatermark)), c.GCThreshold
 		if c.Rebuilding {
 			out.Rebuilding = append(out.Rebuilding, uint32(i))
 		}
@@ -101,6 +102,7 @@ func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *peerpb.Att
 			out.Hinted = append(out.Hinted, uint32(i))
 		}
 	}
+	out.PurgeLevelDeltas = antientropy.TimesToDeltas(gcThresholds)
 	return out, nil
 }
 
@@ -198,6 +200,7 @@ func (r *Rounds) AdvanceWatermarks(ctx context.Context, epoch uint64, m *peerpb.
 	}
 	gcThresholds := make(map[antientropy.GroupPartition]causal.HLC, len(parts))
 	settled := make(map[antientropy.GroupPartition]causal.HLC, len(parts))
+	settledTimes := antientropy.TimesFromDeltas(m.GetSettledDeltas(), len(parts))
 	for i, p := range parts {
 		if current.Joint() {
 			return &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_INVALID_ARGUMENT,
@@ -208,9 +211,7 @@ func (r *Rounds) AdvanceWatermarks(ctx context.Context, epoch uint64, m *peerpb.
 				Message: fmt.Sprintf("this node does not own partition %d in replication group %d", p.Partition, p.Group)}
 		}
 		gcThresholds[p] = causal.HLC(m.GetPurgeLevels()[i])
-		if len(m.GetSettled()) == len(parts) {
-			settled[p] = min(causal.HLC(m.GetSettled()[i]), lowWatermark)
-		}
+		settled[p] = min(settledTimes[i], lowWatermark)
 	}
 	err = r.opts.Watermarks.UpdateUnlessRingSplit(ctx, parts, watermark.PartitionBits(current),
 		func(part antientropy.GroupPartition, c *storage.Watermarks) {

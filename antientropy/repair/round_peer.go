@@ -83,9 +83,10 @@ func (p roundPeer) AdvanceWatermarks(
 	m := &peerpb.RaiseFloors{
 		Process: update.ProcessID, Floor: uint64(lowWatermark), Parts: antientropy.PartitionsToProto(update.Partitions),
 	}
-	for i, l := range update.GCThresholds {
-		m.PurgeLevels, m.Settled = append(m.PurgeLevels, uint64(l)), append(m.Settled, uint64(update.Settled[i]))
+	for _, l := range update.GCThresholds {
+		m.PurgeLevels = append(m.PurgeLevels, uint64(l))
 	}
+	m.SettledDeltas = antientropy.TimesToDeltas(update.Settled)
 	if update.Node == r.opts.Self {
 		return r.AdvanceWatermarks(ctx, epoch, m)
 	}

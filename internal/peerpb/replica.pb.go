@@ -8054,8 +8054,9 @@ type AttestReply struct {
 	// The indexes in `hinted` for which the receiver has yet to hand over a former replica. They serve
 	// only to explain the round's failure.
 	HandingOver []uint32 `protobuf:"varint,5,rep,packed,name=handing_over,json=handingOver,proto3" json:"handing_over,omitempty"`
-	// The receiver's tombstone GC threshold for each requested partition. Release 0.8 sends none.
-	PurgeLevels []uint64 `protobuf:"fixed64,6,rep,packed,name=purge_levels,json=purgeLevels,proto3" json:"purge_levels,omitempty"`
+	// The receiver's tombstone GC threshold for each requested partition, as its difference from the
+	// preceding one. Trailing zeros are omitted. Release 0.8 sends none.
+	PurgeLevelDeltas []int64 `protobuf:"zigzag64,6,rep,packed,name=purge_level_deltas,json=purgeLevelDeltas,proto3" json:"purge_level_deltas,omitempty"`
 	// Set if `through` was zero: a time after which the receiver has lost no Paxos proposal that it
 	// had accepted. The receiver has also synced all its data. Release 0.8 does neither.
 	LastVoteLoss  uint64 `protobuf:"fixed64,7,opt,name=last_vote_loss,json=lastVoteLoss,proto3" json:"last_vote_loss,omitempty"`
@@ -8128,9 +8129,9 @@ func (x *AttestReply) GetHandingOver() []uint32 {
 	return nil
 }
 
-func (x *AttestReply) GetPurgeLevels() []uint64 {
+func (x *AttestReply) GetPurgeLevelDeltas() []int64 {
 	if x != nil {
-		return x.PurgeLevels
+		return x.PurgeLevelDeltas
 	}
 	return nil
 }
@@ -8151,9 +8152,9 @@ type RaiseFloors struct {
 	Parts   []*Parts               `protobuf:"bytes,3,rep,name=parts,proto3" json:"parts,omitempty"`
 	// The new tombstone GC threshold for each partition, in the order of `parts`.
 	PurgeLevels []uint64 `protobuf:"fixed64,4,rep,packed,name=purge_levels,json=purgeLevels,proto3" json:"purge_levels,omitempty"`
-	// For each partition, the time up to which Paxos ballots are settled, or zero. Release 0.8 sends
-	// none.
-	Settled       []uint64 `protobuf:"fixed64,5,rep,packed,name=settled,proto3" json:"settled,omitempty"`
+	// For each partition, the time up to which Paxos ballots are settled, or zero, as its difference
+	// from the preceding one. Trailing zeros are omitted. Release 0.8 sends none.
+	SettledDeltas []int64 `protobuf:"zigzag64,5,rep,packed,name=settled_deltas,json=settledDeltas,proto3" json:"settled_deltas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8216,9 +8217,9 @@ func (x *RaiseFloors) GetPurgeLevels() []uint64 {
 	return nil
 }
 
-func (x *RaiseFloors) GetSettled() []uint64 {
+func (x *RaiseFloors) GetSettledDeltas() []int64 {
 	if x != nil {
-		return x.Settled
+		return x.SettledDeltas
 	}
 	return nil
 }
@@ -11292,7 +11293,7 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\athrough\x18\x02 \x01(\x06R\athrough\x12(\n" +
 	"\x05parts\x18\x03 \x03(\v2\x12.starling.v1.PartsR\x05parts\x12\x1a\n" +
 	"\bexpedite\x18\x04 \x01(\bR\bexpedite\x12\x16\n" +
-	"\x06silent\x18\x05 \x03(\fR\x06silent\"\xe3\x01\n" +
+	"\x06silent\x18\x05 \x03(\fR\x06silent\"\xee\x01\n" +
 	"\vAttestReply\x12\x18\n" +
 	"\aprocess\x18\x01 \x01(\x06R\aprocess\x12\x16\n" +
 	"\x06floors\x18\x02 \x03(\x06R\x06floors\x12\x16\n" +
@@ -11300,15 +11301,15 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\n" +
 	"rebuilding\x18\x04 \x03(\rR\n" +
 	"rebuilding\x12!\n" +
-	"\fhanding_over\x18\x05 \x03(\rR\vhandingOver\x12!\n" +
-	"\fpurge_levels\x18\x06 \x03(\x06R\vpurgeLevels\x12$\n" +
-	"\x0elast_vote_loss\x18\a \x01(\x06R\flastVoteLoss\"\xa4\x01\n" +
+	"\fhanding_over\x18\x05 \x03(\rR\vhandingOver\x12,\n" +
+	"\x12purge_level_deltas\x18\x06 \x03(\x12R\x10purgeLevelDeltas\x12$\n" +
+	"\x0elast_vote_loss\x18\a \x01(\x06R\flastVoteLoss\"\xb1\x01\n" +
 	"\vRaiseFloors\x12\x18\n" +
 	"\aprocess\x18\x01 \x01(\x06R\aprocess\x12\x14\n" +
 	"\x05floor\x18\x02 \x01(\x06R\x05floor\x12(\n" +
 	"\x05parts\x18\x03 \x03(\v2\x12.starling.v1.PartsR\x05parts\x12!\n" +
-	"\fpurge_levels\x18\x04 \x03(\x06R\vpurgeLevels\x12\x18\n" +
-	"\asettled\x18\x05 \x03(\x06R\asettled\"\x12\n" +
+	"\fpurge_levels\x18\x04 \x03(\x06R\vpurgeLevels\x12%\n" +
+	"\x0esettled_deltas\x18\x05 \x03(\x12R\rsettledDeltas\"\x12\n" +
 	"\x10RaiseFloorsReply\"m\n" +
 	"\n" +
 	"ReadClaims\x12(\n" +
