@@ -107,7 +107,8 @@ func TestResizeAndRestoreNineReplicas(t *testing.T) {
 		var keys []*pb.ItemKey
 		for i := range 20 {
 			keys = append(keys, key(fmt.Sprint("item-", i), ""))
-			c.put(i%9, &pb.PutRequest{Bucket: "carts", Key: keys[i], Value: fmt.Append(nil, i)})
+			// The owners are still streaming, so their answers could not prove an undeclared attempt.
+			c.put(i%9, &pb.PutRequest{Bucket: "carts", Key: keys[i], Value: fmt.Append(nil, i), Attempt: pb.Attempt_ATTEMPT_FIRST})
 		}
 		for _, change := range []*pb.RingChange{
 			placementChange("group-of:carts", ring.Centers{"dc0": 3, "dc1": 3}), placementChange("carts", nineReplicas),
