@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/internal/peerpb"
 	"github.com/starling-db/starling/internal/protocol/merkle"
 	"github.com/starling-db/starling/storage"
-	"github.com/starling-db/starling/causal"
 )
 
 // A node may have to stream a range from several current owners (its sources). The sources mostly
