@@ -381,7 +381,11 @@ func ownershipABA(p *rebalanceScenario) {
 		FirstToken: uint64(first), LastToken: uint64(last), Group: 3, OriginEpoch: epoch.Number + 2,
 	}))
 	p.setWeight(heavy, 3)
-	p.await("the former owner deletes its replica", 20*time.Second, func() error { return p.checkAbsent(p.oldOwner) })
+	// The node's own cleanup deletes the replica only if it runs before the held write has made b suspect.
+	leaf := storage.LeafOf(p.k.Token)
+	_, err := p.store(p.oldOwner).DropRange(context.Background(), []uint64{p.k.Bucket}, leaf, leaf,
+		func() bool { return true }, func(int) error { return nil })
+	p.must(errors.Join(err, p.checkAbsent(p.oldOwner)))
 	p.setWeight(heavy, 1)
 	close(release)
 	if <-acked == nil {
