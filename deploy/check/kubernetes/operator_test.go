@@ -34,7 +34,7 @@ type operator struct {
 const newImage = "registry.example/starling:dev"
 
 // documentedImage is the name of newImage in the manual.
-const documentedImage = "registry.example/starling:0.8.0"
+const documentedImage = "registry.example/starling:0.9.0"
 
 var buildCLI = sync.OnceValue(func() error { return proctest.Build(repoRoot, "cmd/starling", buildPath("starling")) })
 
