@@ -5,7 +5,7 @@ go 1.27.4
 require (
 	github.com/chromedp/cdproto v0.162.11
 	github.com/chromedp/chromedp v0.25.3
-	github.com/goreleaser/nfpm/v2 v2.49.2
+	github.com/goreleaser/nfpm/v2 v2.49.1
 	github.com/johannesboyne/gofakes3 v1.4.0
 	github.com/spf13/pflag v1.1.0
 	github.com/starling-db/starling v0.0.0
