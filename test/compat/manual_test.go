@@ -63,6 +63,17 @@ var deletedFlags = []string{
 	"import --patience", "server --base-interval", "server --renew",
 }
 
+func TestDeletedFlagsAreInChangelog(t *testing.T) {
+	notes := release.ReadNotes(t, moduleRoot)
+	for _, line := range deletedFlags {
+		if command, flag, _ := strings.Cut(line, " --"); command == "server" || command == "doctor node" {
+			notes.CheckEntry(t, "flag", flag) // these commands take the settings as flags
+		} else {
+			notes.CheckEntry(t, command, "--"+flag)
+		}
+	}
+}
+
 // TestEarlierFlagsStillExist checks that every other command and flag of the earlier releases still
 // exists. This also covers the server's settings, which have the same names in the environment and
 // the config file.

@@ -103,7 +103,6 @@ var quotaPhases = []scriptPhase{
 	}},
 }
 
-// rangePhases runs the commands and flags that the fourth release added.
 var transactionPhases = []scriptPhase{
 	{"one node", func(*scriptCluster) {}, []string{
 		"bucket create accounts --conflict linear", "txn write testdata/deposit.json --token t",
@@ -111,6 +110,7 @@ var transactionPhases = []scriptPhase{
 	}},
 }
 
+// rangePhases runs the commands and flags that the fourth release added.
 var rangePhases = []scriptPhase{
 	{"one node", func(*scriptCluster) {}, []string{
 		"bucket defaults -n 1 -r one",

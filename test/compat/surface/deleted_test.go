@@ -1,5 +1,14 @@
 package surface
 
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/starling-db/starling/test/compat/release"
+)
+
 // These lists hold the names of the previous release that were deleted on purpose. The changelog must give an
 // upgrade step for each. Empty the lists when you record the next release.
 
@@ -33,4 +42,29 @@ var deletedAPI = map[string]string{
 	"client.ParseRight func(string) (Right, error)":   "client.ParseRight func(string) (Permission, error)",
 
 	"ring.Epoch.ForNarrowClients func() *Epoch": "ring.Epoch.ForClients func() *Epoch",
+}
+
+// TestDeletedNamesAreInChangelog checks that one entry of the changelog has each deleted name and its replacement.
+func TestDeletedNamesAreInChangelog(t *testing.T) {
+	notes := release.ReadNotes(t, root)
+	for old, name := range renamedSettings {
+		notes.CheckEntry(t, old, name)
+		notes.CheckEntry(t, settingVariable(old), settingVariable(name))
+	}
+	for _, line := range reservedFields {
+		words := strings.Fields(line)
+		notes.CheckEntry(t, strings.TrimPrefix(words[1], "starling.v1."), words[2])
+	}
+	for old, line := range deletedAPI {
+		notes.CheckEntry(t, append(exportedNamesOnlyIn(old, line), exportedNamesOnlyIn(line, old)...)...)
+	}
+}
+
+var exportedName = regexp.MustCompile(`\b[A-Z]\w*`)
+
+// exportedNamesOnlyIn returns the exported names of a line of surface.txt that another line lacks.
+func exportedNamesOnlyIn(line, other string) []string {
+	return slices.DeleteFunc(exportedName.FindAllString(line, -1), func(name string) bool {
+		return slices.Contains(exportedName.FindAllString(other, -1), name)
+	})
 }

@@ -38,7 +38,7 @@ func checkSettings(t *testing.T, golden string) {
 			continue
 		}
 		fmt.Fprintf(&yaml, "%s: %q\n", name, value)
-		environ = append(environ, "STARLING_"+strings.ToUpper(strings.ReplaceAll(name, "-", "_"))+"="+value)
+		environ = append(environ, settingVariable(name)+"="+value)
 	}
 	file := filepath.Join(t.TempDir(), "starling.yaml")
 	if err := os.WriteFile(file, []byte(yaml.String()), 0o600); err != nil {
@@ -64,6 +64,11 @@ func checkSettings(t *testing.T, golden string) {
 			}
 		}
 	}
+}
+
+// settingVariable returns the environment variable of a setting.
+func settingVariable(name string) string {
+	return "STARLING_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
 }
 
 // listSettings returns a name=value line for each node setting. The values cover every value syntax.
