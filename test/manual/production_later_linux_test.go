@@ -26,7 +26,6 @@ func TestProductionLater(t *testing.T) {
 		o.run("curl -sS --fail --cacert app/ca.crt --resolve db.example.com:7404:10.0.0.2 https://db.example.com:7404/")
 
 		before := o.processIDs()
-		o.run("cp starling_*.deb starling_0.9.0_amd64.deb")
 		o.followTask("Upgrade")
 		for name, id := range o.processIDs() {
 			if id == before[name] {

@@ -113,13 +113,18 @@ type operator struct {
 }
 
 // newOperator gives the workstation what the page says that the reader needs.
-func newOperator(s *site) *operator {
-	page, err := os.ReadFile(filepath.Join(root, productionPage))
+func newOperator(s *site) *operator { return newOperatorOf(s, root, siteDir) }
+
+// newOperatorOf is newOperator for the release with the given sources, which site.pack has written to dir.
+func newOperatorOf(s *site, sources, dir string) *operator {
+	page, err := os.ReadFile(filepath.Join(sources, productionPage))
 	s.check(err)
 	o := &operator{machine: s.workstation, t: s.t, page: string(page)}
-	o.run(fmt.Sprintf("cp %s/package.tar %s\nprintf %q >s3.ini", siteDir, o.find("The package `(.*?)`"), s3Credentials))
+	o.run(fmt.Sprintf("export PYTHONPATH=%s/python\ncp %[1]s/package.tar %s\nprintf %q >s3.ini", dir, o.packageName(), s3Credentials))
 	return o
 }
+
+func (o *operator) packageName() string { return o.find("The package `(.*?)`") }
 
 // find returns the first group of a pattern's match on the page.
 func (o *operator) find(pattern string) string {

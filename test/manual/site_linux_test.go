@@ -42,26 +42,31 @@ const (
 	siteTimeout = 10 * time.Minute
 )
 
-// prepareSite builds the network and the package. The package links to the binary, which saves many copies. Of the
-// files that deploy/check/release packs, it omits the documentation and the comments in starling.yaml.
+// prepareSite builds the network, and copies what the machines need.
 const prepareSite = `mount -t tmpfs -o mode=755 tmpfs /run
 mkdir -p /run/site/shared
-cp -r testdata/machine/* ../../clients/python/src/starling /run/site
-cp -r ../../deploy/packages /run/site
-cd /run/site
-mkdir python && mv starling python
-install "$` + isolatedEnv + `" starling
+cp -r testdata/machine/* /run/site
+chmod -R a+rX /run/site
+ip link set lo up
+ip link add name lan up type bridge
+ip address add ` + s3Addr + `/24 dev lan`
+
+// packRelease writes the Python library and the package of the release in $sources to $dir. The package links to
+// $binary, which saves many copies. Of the files that deploy/check/release packs, it omits the documentation and the
+// comments in starling.yaml.
+const packRelease = `mkdir -p "$dir/python"
+cp -r "$sources/clients/python/src/starling" "$dir/python"
+cp -r "$sources/deploy/packages" "$dir"
+install "$binary" "$dir/starling"
+cd "$dir"
 install -D -m 644 -t package/usr/lib/systemd/system packages/*.service packages/*.timer
 install -D -m 644 packages/sysusers.conf package/usr/lib/sysusers.d/starling.conf
 install -D -m 644 packages/backup.env package/etc/starling/backup.env
 echo 'dir: /var/lib/starling' >package/etc/starling/starling.yaml
 install -D packages/postinstall package/var/lib/starling.postinst
-mkdir package/usr/bin && ln -s /run/site/starling package/usr/bin
+mkdir package/usr/bin && ln -s "$dir/starling" package/usr/bin
 tar -cf package.tar -C package etc usr var
-chmod -R a+rX .
-ip link set lo up
-ip link add name lan up type bridge
-ip address add ` + s3Addr + `/24 dev lan`
+chmod -R a+rX .`
 
 // site is a network of machines, each with its own namespaces. It has no route out.
 type site struct {
@@ -74,8 +79,9 @@ type site struct {
 }
 
 // withSite runs the body of a top-level test in a child process with its own network, mount and PID namespaces, so
-// that no process, mount or file outlives the test.
-func withSite(t *testing.T, body func(*site)) {
+// that no process, mount or file outlives the test. The builds run first, because the child has no network. Each
+// returns a variable for the child's environment.
+func withSite(t *testing.T, body func(*site), builds ...func(*testing.T) string) {
 	if os.Getenv(isolatedEnv) != "" {
 		body(newSite(t))
 		return
@@ -91,6 +97,9 @@ func withSite(t *testing.T, body func(*site)) {
 	cmd := exec.Command("unshare", append(isolate, "bash", "-c", `"$@" & wait $!`, "init", os.Args[0], "-test.run=^"+t.Name()+"$",
 		fmt.Sprint("-test.v=", testing.Verbose()))...)
 	cmd.Env = []string{isolatedEnv + "=" + binary, "PATH=/usr/sbin:/usr/bin"}
+	for _, build := range builds {
+		cmd.Env = append(cmd.Env, build(t))
+	}
 	cmd.Stdout, cmd.Stderr = t.Output(), t.Output()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Run(); err != nil {
@@ -117,9 +126,15 @@ func newSite(t *testing.T) *site {
 	syscall.Umask(0o022)
 	s := &site{t: t, machines: map[string]*machine{}}
 	s.runAsHost(prepareSite)
+	s.pack(root, os.Getenv(isolatedEnv), siteDir)
 	s.startS3()
 	s.workstation = s.machine(workstationAddr)
 	return s
+}
+
+// pack runs packRelease.
+func (s *site) pack(sources, binary, dir string) {
+	s.runAsHost(fmt.Sprintf("sources=%q binary=%q dir=%q\n%s", sources, binary, dir, packRelease))
 }
 
 func (s *site) check(err error) {
