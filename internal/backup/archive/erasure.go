@@ -97,12 +97,14 @@ func (k Key) ParseErasureName(name string) (e Erasure, ok bool) {
 	return e, !p.failed && k.ErasureName(e) == name
 }
 
-// Erasures is an immutable index of one bucket's erasure records. It is safe for concurrent use.
+// Erasures is an index of one bucket's erasure records. It is safe for concurrent use.
 type Erasures struct {
-	bucket       uint64
+	bucket  uint64
+	hashers sync.Pool
+
+	mu           sync.RWMutex
 	cutoffByHash map[[16]byte]causal.HLC
 	prefixLens   []int // the distinct values of Erasure.PrefixLen
-	hashers      sync.Pool
 }
 
 // IndexErasures indexes records that have the same bucket. It returns nil if there are none.
@@ -113,12 +115,19 @@ func (k Key) IndexErasures(records []Erasure) *Erasures {
 	x := &Erasures{bucket: records[0].Bucket, cutoffByHash: make(map[[16]byte]causal.HLC, len(records))}
 	x.hashers.New = func() any { return k.newSelectionHasher() }
 	for _, e := range records {
-		x.cutoffByHash[e.Hash] = max(x.cutoffByHash[e.Hash], e.Cutoff)
-		if !slices.Contains(x.prefixLens, e.PrefixLen) {
-			x.prefixLens = append(x.prefixLens, e.PrefixLen)
-		}
+		x.Add(e)
 	}
 	return x
+}
+
+// Add adds a record of the index's bucket.
+func (x *Erasures) Add(e Erasure) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.cutoffByHash[e.Hash] = max(x.cutoffByHash[e.Hash], e.Cutoff)
+	if !slices.Contains(x.prefixLens, e.PrefixLen) {
+		x.prefixLens = append(x.prefixLens, e.PrefixLen)
+	}
 }
 
 // Cutoff returns the latest cutoff of the records that select a partition key, or 0. It computes one hash
@@ -126,6 +135,8 @@ func (k Key) IndexErasures(records []Erasure) *Erasures {
 func (x *Erasures) Cutoff(partitionKey []byte) (cutoff causal.HLC) {
 	hasher := x.hashers.Get().(*selectionHasher)
 	defer x.hashers.Put(hasher)
+	x.mu.RLock()
+	defer x.mu.RUnlock()
 	for _, n := range x.prefixLens {
 		if n > len(partitionKey) {
 			continue

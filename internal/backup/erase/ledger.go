@@ -2,6 +2,7 @@ package erase
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -20,14 +21,17 @@ import (
 )
 
 const (
-	// ledgerKey is the storage metadata key of the ledger, and ledgerVersion is its first byte.
+	// ledgerKey is the storage metadata key of the range of the ledger's pages, and the prefix of their keys.
+	// ledgerVersion is the first byte of each.
 	ledgerKey     = "node/erasures"
 	ledgerVersion = 1
+	// maxPageRecords limits the records in a page, which is rewritten whenever one of them changes.
+	maxPageRecords = 64
 	// minLedgerRetention is how long a node keeps a record after the erasure has last sent it. It is twice
 	// as long as a change feed can reach back.
 	minLedgerRetention = 48 * time.Hour
 	// ledgerInterval is how often expired records are dropped. A record gets that much extra time, so that a
-	// waiting erasure rarely rewrites the ledger.
+	// waiting erasure rarely rewrites its page.
 	ledgerInterval = time.Hour
 )
 
@@ -41,15 +45,18 @@ type Ledger struct {
 	metadata *metadata.Manager
 	now      func() time.Time
 
-	updateSem chan struct{}               // held during an update
-	current   atomic.Pointer[ledgerState] // nil until the first use
+	// byBucket indexes the records by bucket ID. It is nil until the ledger is loaded, and the map is immutable.
+	byBucket atomic.Pointer[map[uint64]*archive.Erasures]
+
+	updateSem chan struct{} // guards the following fields
+	// The stored pages have numbers from firstPage to lastPage, with gaps. New records go to lastPage.
+	firstPage, lastPage uint64
+	pages               map[uint64]ledgerPage
+	pageByName          map[string]uint64
 }
 
-// ledgerState is an immutable version of a Ledger.
-type ledgerState struct {
-	expiresMillis map[string]int64 // by the record's name
-	byBucket      map[uint64]*archive.Erasures
-}
+// ledgerPage maps the names of records to their expiration times in Unix milliseconds.
+type ledgerPage = map[string]int64
 
 // NewLedger returns the ledger that is kept in s.
 func NewLedger(s *storage.Store, m *metadata.Manager, now func() time.Time) *Ledger {
@@ -77,31 +84,74 @@ func (l *Ledger) Add(ctx context.Context, name string) (bucket uint64, err error
 		return 0, errors.New("the erasure record is malformed")
 	}
 	needed := l.now().Add(minLedgerRetention)
-	return e.Bucket, l.update(ctx, func(expiresMillis map[string]int64) {
-		if expiresMillis[name] < needed.UnixMilli() {
-			expiresMillis[name] = needed.Add(ledgerInterval).UnixMilli()
+	return e.Bucket, l.update(ctx, func() error {
+		number, isKnown := l.pageByName[name]
+		if l.pages[number][name] >= needed.UnixMilli() {
+			return nil
 		}
+		if !isKnown {
+			if number = l.lastPage; len(l.pages[number]) >= maxPageRecords {
+				number++
+			}
+		}
+		if err := l.storeRange(l.firstPage, max(l.lastPage, number)); err != nil {
+			return err
+		}
+		page := make(ledgerPage)
+		maps.Copy(page, l.pages[number])
+		page[name] = needed.Add(ledgerInterval).UnixMilli()
+		if err := l.storePage(number, page, l.store.SetMeta); err != nil {
+			return err
+		}
+		l.pageByName[name] = number
+		l.addToIndex(e)
+		return nil
 	})
+}
+
+func (l *Ledger) addToIndex(e archive.Erasure) {
+	if erasures := (*l.byBucket.Load())[e.Bucket]; erasures != nil {
+		erasures.Add(e)
+		return
+	}
+	byBucket := maps.Clone(*l.byBucket.Load())
+	byBucket[e.Bucket] = l.key().IndexErasures([]archive.Erasure{e})
+	l.byBucket.Store(&byBucket)
 }
 
 // Run drops expired records until ctx is done.
 func (l *Ledger) Run(ctx context.Context) {
 	for workers.Sleep(ctx, ledgerInterval) {
-		now := l.now().UnixMilli()
-		_ = l.update(ctx, func(expiresMillis map[string]int64) { // the next pass retries
-			maps.DeleteFunc(expiresMillis, func(_ string, expires int64) bool { return expires < now })
-		})
+		_ = l.update(ctx, l.dropExpired) // the next pass retries
 	}
+}
+
+// dropExpired needs no fsync, because a record that a crash brings back is dropped again.
+func (l *Ledger) dropExpired() error {
+	now, first := l.now().UnixMilli(), l.lastPage
+	for number, page := range l.pages {
+		kept := maps.Clone(page)
+		maps.DeleteFunc(kept, func(_ string, expires int64) bool { return expires < now })
+		if len(kept) > 0 {
+			first = min(first, number)
+		}
+		if len(kept) < len(page) {
+			if err := l.storePage(number, kept, l.store.SetMetaNoSync); err != nil {
+				return err
+			}
+		}
+	}
+	return errors.Join(l.storeRange(first, l.lastPage), l.reindex())
 }
 
 // recordsOf returns the records of a bucket, or nil.
 func (l *Ledger) recordsOf(ctx context.Context, bucket uint64) (*archive.Erasures, error) {
-	if l.current.Load() == nil {
-		if err := l.update(ctx, func(map[string]int64) {}); err != nil {
+	if l.byBucket.Load() == nil {
+		if err := l.update(ctx, func() error { return nil }); err != nil {
 			return nil, err
 		}
 	}
-	return l.current.Load().byBucket[bucket], nil
+	return (*l.byBucket.Load())[bucket], nil
 }
 
 // FilterState returns what a change feed may deliver of an item's state.
@@ -132,61 +182,105 @@ func (l *Ledger) FilterChanges(ctx context.Context, bucket uint64, items []*peer
 	return kept, nil
 }
 
-// update lets change modify a copy of the expiration times, and stores and publishes the result.
-func (l *Ledger) update(ctx context.Context, change func(expiresMillis map[string]int64)) error {
+// update loads the ledger if necessary, and calls change while it holds updateSem.
+func (l *Ledger) update(ctx context.Context, change func() error) error {
 	release, err := workers.Acquire(ctx, l.updateSem)
 	if err != nil {
 		return err
 	}
 	defer release()
-	if l.current.Load() == nil {
+	if l.byBucket.Load() == nil {
 		if err := l.load(); err != nil {
 			return err
 		}
 	}
-	old, next := l.current.Load().expiresMillis, make(map[string]int64)
-	maps.Copy(next, old)
-	if change(next); maps.Equal(next, old) {
+	return change()
+}
+
+func pageKey(number uint64) string { return fmt.Sprintf("%s/%d", ledgerKey, number) }
+
+// storeRange stores the range of page numbers. The fsync of a new page also makes its range durable.
+func (l *Ledger) storeRange(first, last uint64) error {
+	if first == l.firstPage && last == l.lastPage {
 		return nil
 	}
+	encoded := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64([]byte{ledgerVersion}, first), last)
+	if err := l.store.SetMetaNoSync(ledgerKey, encoded); err != nil {
+		return err
+	}
+	l.firstPage, l.lastPage = first, last
+	return nil
+}
+
+// storePage replaces a page by calling write, or deletes it if it is empty.
+func (l *Ledger) storePage(number uint64, page ledgerPage, write func(key string, value []byte) error) error {
+	if len(page) == 0 {
+		err := write(pageKey(number), nil)
+		if err == nil {
+			delete(l.pages, number)
+		}
+		return err
+	}
 	encoded, err := proto.MarshalOptions{Deterministic: true}.MarshalAppend(
-		[]byte{ledgerVersion}, &peerpb.ErasureLedger{ExpiresMs: next})
+		[]byte{ledgerVersion}, &peerpb.ErasureLedger{ExpiresMs: page})
 	if err != nil {
 		return err
 	}
-	if err := l.store.SetMeta(ledgerKey, encoded); err != nil {
+	if err := write(pageKey(number), encoded); err != nil {
 		return err
 	}
-	return l.publish(next)
+	l.pages[number] = page
+	return nil
 }
+
+var errMalformedLedger = fmt.Errorf("metadata record %s or one of its pages is malformed", ledgerKey)
 
 func (l *Ledger) load() error {
 	encoded, err := l.store.Meta(ledgerKey)
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
-	}
-	var stored peerpb.ErasureLedger
-	if len(encoded) > 0 && (encoded[0] != ledgerVersion || proto.Unmarshal(encoded[1:], &stored) != nil) {
+	case len(encoded) == 17 && encoded[0] == ledgerVersion:
+		l.firstPage, l.lastPage = binary.BigEndian.Uint64(encoded[1:]), binary.BigEndian.Uint64(encoded[9:])
+	case len(encoded) > 0:
 		return errMalformedLedger
 	}
-	return l.publish(stored.GetExpiresMs())
-}
-
-var errMalformedLedger = fmt.Errorf("metadata record %s is malformed", ledgerKey)
-
-func (l *Ledger) publish(expiresMillis map[string]int64) error {
-	k, records := l.key(), make(map[uint64][]archive.Erasure)
-	for name := range expiresMillis {
-		e, ok := k.ParseErasureName(name)
-		if !ok {
+	l.pages = make(map[uint64]ledgerPage)
+	for number := l.firstPage; number <= l.lastPage; number++ {
+		encoded, err := l.store.Meta(pageKey(number))
+		if err != nil {
+			return err
+		}
+		if len(encoded) == 0 {
+			continue
+		}
+		var stored peerpb.ErasureLedger
+		if encoded[0] != ledgerVersion || proto.Unmarshal(encoded[1:], &stored) != nil {
 			return errMalformedLedger
 		}
-		records[e.Bucket] = append(records[e.Bucket], e)
+		l.pages[number] = stored.GetExpiresMs()
 	}
-	state := &ledgerState{expiresMillis: expiresMillis, byBucket: make(map[uint64]*archive.Erasures)}
+	return l.reindex()
+}
+
+// reindex derives pageByName and byBucket from the pages.
+func (l *Ledger) reindex() error {
+	k, records := l.key(), make(map[uint64][]archive.Erasure)
+	l.pageByName = make(map[string]uint64)
+	for number, page := range l.pages {
+		for name := range page {
+			e, ok := k.ParseErasureName(name)
+			if !ok {
+				return errMalformedLedger
+			}
+			l.pageByName[name] = number
+			records[e.Bucket] = append(records[e.Bucket], e)
+		}
+	}
+	byBucket := make(map[uint64]*archive.Erasures)
 	for bucket, list := range records {
-		state.byBucket[bucket] = k.IndexErasures(list)
+		byBucket[bucket] = k.IndexErasures(list)
 	}
-	l.current.Store(state)
+	l.byBucket.Store(&byBucket)
 	return nil
 }

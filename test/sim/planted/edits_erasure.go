@@ -13,6 +13,6 @@ var erasureBugs = []Bug{
 
 var erasureEdits = []edit{
 	extendExpr("internal/backup/history/objectread.go", "if cutoff != 0", `&& !planted.Is("archive-ignores-erasures")`),
-	insertBefore("internal/backup/erase/ledger.go", "return l.current.Load().byBucket[bucket], nil",
+	insertBefore("internal/backup/erase/ledger.go", "return (*l.byBucket.Load())[bucket], nil",
 		`if planted.Is("feed-ignores-erasures") { return nil, nil }`),
 }
