@@ -3,6 +3,7 @@ package history
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
@@ -50,6 +51,21 @@ func erasureCutoff(erasures *archive.Erasures, item archive.Item) (causal.HLC, e
 	return erasures.Cutoff(key.Partition), nil
 }
 
+// isDeletedCounter reports whether v records the delete of a counter. No other value expires that early.
+func isDeletedCounter(v causal.Version) bool { return !v.ValueDiscarded && v.Expired(1) }
+
+// eraseState is like State.Erase, but keeps the versions that record the delete of a counter. They show no value,
+// and cancel the old totals that a writer sends again with its next increment.
+func eraseState(s causal.State, cutoff causal.HLC) causal.State {
+	if !slices.ContainsFunc(s.Versions, isDeletedCounter) {
+		return s.Erase(cutoff)
+	}
+	s.Versions = slices.DeleteFunc(slices.Clone(s.Versions), func(v causal.Version) bool {
+		return v.IsErasedBy(cutoff) && !isDeletedCounter(v)
+	})
+	return s
+}
+
 // EraseChange returns the encoded state that a change feed may deliver for an entry of the log, or nil if it
 // must skip the entry. erasures may be nil.
 func EraseChange(erasures *archive.Erasures, item archive.Item) ([]byte, error) {
@@ -70,21 +86,21 @@ func EraseChange(erasures *archive.Erasures, item archive.Item) ([]byte, error) 
 // EraseForFeed returns what a change feed may deliver of a state, given the cutoff of its item.
 func EraseForFeed(s causal.State, cutoff causal.HLC) causal.State {
 	if len(s.Versions) == 0 || !s.Versions[len(s.Versions)-1].IsErasedBy(cutoff) {
-		return s.Erase(cutoff)
+		return eraseState(s, cutoff)
 	}
 	s = s.WithoutLock()
 	newest := s.Versions[len(s.Versions)-1]
-	if newest.IsPlaceholder() || s.LiveAt(cutoff) {
+	if newest.IsPlaceholder() || s.LiveAt(causal.MaxHLC) {
 		return causal.State{} // the erasure deletes the item, and the feed delivers that delete
 	}
-	// The item was deleted or had expired, so the erasure has nothing to delete. A consumer that lags behind
-	// would keep its copy forever, so it gets a delete that is dated just after the cutoff.
+	// The item was deleted, or can expire before the erasure reaches it, so the erasure may have nothing to delete. A
+	// consumer that lags behind would keep its copy forever, so it gets a delete that is dated just after the cutoff.
 	deleted := causal.Version{
 		Dot:       causal.Dot{Actor: newest.Dot.Actor, HLC: max(newest.Dot.HLC, cutoff.Next())},
-		RequestID: newest.RequestID, Tombstone: newest.Tombstone, Paxos: newest.Paxos,
+		RequestID: newest.RequestID, Tombstone: true, Paxos: newest.Paxos,
 	}
-	if !newest.Tombstone { // a deleted counter must stay decodable; feeds never send an expired value
-		deleted.Value, deleted.ValueDiscarded, deleted.ExpiresAt = newest.Value, newest.ValueDiscarded, newest.ExpiresAt
+	if isDeletedCounter(newest) { // it must stay decodable; feeds never send an expired value
+		deleted.Tombstone, deleted.Value, deleted.ExpiresAt = false, newest.Value, newest.ExpiresAt
 	}
 	return causal.State{Versions: []causal.Version{deleted}}
 }

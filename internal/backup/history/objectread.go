@@ -168,7 +168,7 @@ func (b Bucket) decodeBlock(e fetchedExtent[*objectRead], block int, decoder *ar
 			return &archive.DamagedError{Name: e.ObjectName(), Err: err}
 		}
 		if cutoff != 0 {
-			if state = state.Erase(cutoff); len(state.Versions) == 0 {
+			if state = eraseState(state, cutoff); len(state.Versions) == 0 {
 				continue
 			}
 		}
