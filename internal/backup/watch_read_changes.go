@@ -54,23 +54,28 @@ func (f *ChangeFeed) ReadChanges(ctx context.Context, req *peerpb.ReadChanges) (
 		if !f.opts.Status.HasStartedServing() { // this node has not yet checked for a disk rollback
 			return nil, rpcerr.NotReady("node %s is starting", f.opts.Config.NodeName)
 		}
-		rolledBack, err := f.rolledBackAfter(causal.HLC(req.GetSince()))
+		rolledBackAt, err := f.rolledBackAt()
 		if err != nil {
 			return nil, err
 		}
 		files, complete = s.FilesFromNumberOrSince(next.GetFile(), causal.HLC(req.GetSince()))
-		complete, next = complete && !rolledBack, nil
+		complete, next = complete && rolledBackAt <= causal.HLC(req.GetSince()), nil
 	}
 	r.reply.Missing = !complete
 	if len(files) == 0 {
 		return r.reply, nil
 	}
+	later, err := f.filesAfterRollback(files)
+	if err != nil {
+		return nil, err
+	}
+	r.reply.Missing = !complete || len(later) < len(files)
 	release, err := workers.Acquire(ctx, f.spoolReadSem)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
-	if err := r.read(ctx, files, next); err != nil {
+	if err := r.read(ctx, later, next); err != nil {
 		return r.reply, err
 	}
 	// The node that serves the feed may have joined after an erasure, and so lack its record.

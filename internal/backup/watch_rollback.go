@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/backup/spool"
+	"github.com/starling-db/starling/internal/rpcerr"
 )
 
 // diskRollbackMetaKey is the storage metadata key of the time at which this node last detected a disk
@@ -17,9 +19,29 @@ func (f *ChangeFeed) RecordDiskRollback() error {
 	return f.opts.Store.SetMeta(diskRollbackMetaKey, binary.BigEndian.AppendUint64(nil, uint64(f.opts.Clock.Peek())))
 }
 
-// rolledBackAfter reports whether this node detected a disk rollback after the given time. If so,
-// its disk may lack log segments from after that time.
-func (f *ChangeFeed) rolledBackAfter(since causal.HLC) (bool, error) {
+// rolledBackAt returns when this node last detected a disk rollback, or 0. Its disk may lack log segments from
+// before that time.
+func (f *ChangeFeed) rolledBackAt() (causal.HLC, error) {
 	b, err := f.opts.Store.Meta(diskRollbackMetaKey)
-	return len(b) == 8 && causal.HLC(binary.BigEndian.Uint64(b)) > since, err
+	if len(b) != 8 {
+		return 0, err
+	}
+	return causal.HLC(binary.BigEndian.Uint64(b)), err
+}
+
+// filesAfterRollback returns the spool files that begin after the last disk rollback. The others can hold values
+// whose erasure records the rollback has removed from this node, so a feed must read them from the archive.
+func (f *ChangeFeed) filesAfterRollback(files []spool.File) (later []spool.File, err error) {
+	rolledBackAt, err := f.rolledBackAt()
+	if rolledBackAt == 0 {
+		return files, err
+	}
+	for _, file := range files {
+		if file.From >= rolledBackAt {
+			later = append(later, file)
+		} else if !file.IsArchived() {
+			return nil, rpcerr.NotReady("node %s has not yet archived its log from before a disk rollback", f.opts.Config.NodeName)
+		}
+	}
+	return later, err
 }
