@@ -40,7 +40,11 @@ type Erasure struct {
 
 // StartErasure starts a task that deletes items so that the backups honor the delete. Once the task has
 // succeeded, no read, restore, undo, history, export or change feed returns a version up to the cutoff.
-// Later writes are ordinary data. An erasure cannot be reverted. Use [Client.WaitErasure] to wait for it.
+// Writes that follow the task are ordinary data. An erasure cannot be reverted. Use [Client.WaitErasure] to wait for it.
+//
+// A touch, patch or increment can copy erased data into a later version. In linearizable and counter buckets, the
+// task therefore also erases writes that are made while it runs. In a counter bucket, and if it was resumed, it
+// fails instead of deleting the later values that it finds.
 //
 // The task needs all members, and [Task.Awaiting] names those that it waits for. If it is canceled or its
 // node stops, the backups already hide items that may still be live; resume it with [ErasureRequest.Cutoff].

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/erase"
 	"github.com/starling-db/starling/internal/backup/restore"
 )
@@ -55,7 +56,9 @@ func New(options Options) *Service {
 		Eraser: &erase.Recorder{
 			Metadata: o.Metadata, Now: o.Now, Rand: o.Rand, OpenArchive: conn.open,
 			HasArchive: o.Config.ArchiveLocation != "", LockDuration: o.Config.ObjectLockDuration,
-			IsArchived: archiver.isArchivedOrTriggerUpload,
+			IsArchived: func(at causal.HLC) bool {
+				return archiver.isArchivedOrTriggerUpload(at) && uploader.memberWithOtherArchive() == ""
+			},
 		},
 		Archiver: archiver,
 		Uploader: uploader,

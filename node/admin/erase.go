@@ -114,6 +114,7 @@ func (s *erasureHandler) planErasure(ctx context.Context, req *pb.StartErasureRe
 		return nil, err
 	}
 	job := &erasureJob{taskHandler: t, handler: s, pacer: s.admission.NewTaskPacer(ctx), checked: make(map[ring.NodeID]bool)}
+	job.isResumed = req.GetCutoffMs() != 0
 	job.PageRequest = erase.PageRequest{Bucket: b, Selection: selection, Apply: req.GetApply()}
 	if job.Cutoff, err = s.erasureCutoff(b, req.GetCutoffMs()); err != nil {
 		return nil, err
@@ -159,9 +160,12 @@ func (s *erasureHandler) erasureCutoff(b *metadata.Bucket, resumedMillis int64) 
 	default:
 		millis = resumedMillis
 	}
-	// The millisecond's last timestamp is left for the deletes that feeds date just after the cutoff.
-	return causal.NewHLC(millis, math.MaxUint16-1), nil
+	return cutoffAt(millis), nil
 }
+
+// cutoffAt returns the cutoff for a time in Unix milliseconds. It leaves the millisecond's last timestamp for the
+// deletes that feeds date just after the cutoff.
+func cutoffAt(millis int64) causal.HLC { return causal.NewHLC(millis, math.MaxUint16-1) }
 
 // findUndoSince returns the ID of an undo that writes to a bucket, and is running or has ended after the given
 // time in Unix milliseconds. It returns "" if there is none.

@@ -41,6 +41,9 @@ type erasureJob struct {
 	progress *task.Progress
 	// startedMillis is the Unix time of the erasure's first run.
 	startedMillis int64
+	isResumed     bool
+	// settledAt is when the unconditional deletes with an unknown outcome can no longer take effect.
+	settledAt time.Time
 
 	// checked holds the members that have reported their undos since the record was archived.
 	checked map[ring.NodeID]bool
@@ -54,28 +57,83 @@ func (j *erasureJob) run(ctx context.Context, recorded chan<- error) error {
 	if recorded <- err; err != nil {
 		return err
 	}
-	// Nothing is deleted until every node's clock has passed the cutoff, so that any write that follows a
-	// deletion is spared.
-	if j.Apply && !workers.Sleep(ctx, j.Cutoff.Time().Add(j.clock.MaxOffset()+time.Millisecond).Sub(j.clock.WallTime())) {
-		return ctx.Err()
+	if !j.Apply {
+		numSpared, _, err := j.deletePass(ctx)
+		j.progress.Add(task.Counter{Name: "spared", Done: numSpared})
+		return err
 	}
-	numSpared, _, err := j.deletePass(ctx)
-	// A pass can miss the versions that are still in hints, or on the owners that it has not read. Once all low
-	// watermarks have passed its end, every owner has those versions and the pass's tombstones. If the next pass
-	// then finds nothing, no replica has an erased value, and none can receive one.
-	for isDirty := j.Apply; isDirty && err == nil; {
-		if err = j.awaitMembers(ctx, j.clockBound()); err == nil {
-			numSpared, isDirty, err = j.deletePass(ctx)
+	// In the other buckets, a touch keeps its version, and a new version has only what a client has sent.
+	if policy := j.Bucket.Policy; policy == causal.Linear || policy == causal.Counter {
+		if err := j.coverDerivedValues(ctx); err != nil {
+			return err
 		}
 	}
+	numSpared, err := j.deleteUntilClean(ctx)
 	if err != nil {
 		return err
 	}
 	j.progress.Add(task.Counter{Name: "spared", Done: numSpared})
-	if !j.Apply {
-		return nil
+	if !workers.Sleep(ctx, j.settledAt.Sub(j.clock.WallTime())) {
+		return ctx.Err()
 	}
 	return j.awaitArchive(ctx)
+}
+
+// coverDerivedValues moves the cutoff past every version that can have been derived from an erased value.
+//
+// Until an item is deleted, a touch, patch or increment copies its data into a version from after the cutoff, which
+// looks like any other. Once each item has been without a value, no such version can arise.
+func (j *erasureJob) coverDerivedValues(ctx context.Context) error {
+	if err := j.emptyItems(ctx); err != nil {
+		return err
+	}
+	j.Cutoff = cutoffAt(j.clockBound().Millis())
+	clear(j.checked) // the first record does not keep an undo from reviving a derived value
+	return j.await(ctx, func() ([]string, error) {
+		if j.record(ctx) != nil {
+			return []string{"the archive"}, nil
+		}
+		return nil, nil
+	})
+}
+
+// emptyItems returns nil once each selected item has been without a value at some time.
+func (j *erasureJob) emptyItems(ctx context.Context) error {
+	if j.Bucket.Policy == causal.Linear && !j.isResumed {
+		j.IncludesLater = true
+		defer func() { j.IncludesLater = false }()
+		_, _, err := j.deletePass(ctx)
+		return err
+	}
+	// A counter's old increments can arrive until all members have caught up, and an erasure can be resumed days
+	// later. Later values may then be long-standing data, so the user must decide about them.
+	numSpared, err := j.deleteUntilClean(ctx)
+	if err != nil || numSpared == 0 {
+		return err
+	}
+	j.progress.Add(task.Counter{Name: "spared", Done: numSpared})
+	return fmt.Errorf("%d of the items were written after the cutoff, and may still include erased data; "+
+		"stop their writers, and erase again without a cutoff", numSpared)
+}
+
+// deleteUntilClean deletes the versions up to the cutoff from all replicas. It returns the number of items with a
+// later value.
+func (j *erasureJob) deleteUntilClean(ctx context.Context) (numSpared int64, err error) {
+	// Nothing is deleted until every node's clock has passed the cutoff, so that any write that follows a
+	// deletion is spared.
+	if !workers.Sleep(ctx, j.Cutoff.Time().Add(j.clock.MaxOffset()+time.Millisecond).Sub(j.clock.WallTime())) {
+		return 0, ctx.Err()
+	}
+	_, _, err = j.deletePass(ctx)
+	// A pass can miss the versions that are still in hints, or on the owners that it has not read. Once all low
+	// watermarks have passed its end, every owner has those versions and the pass's tombstones. If the next pass
+	// then finds nothing, no replica has an erased value, and none can receive one.
+	for isDirty := true; isDirty && err == nil; {
+		if err = j.awaitMembers(ctx, j.clockBound()); err == nil {
+			numSpared, isDirty, err = j.deletePass(ctx)
+		}
+	}
+	return numSpared, err
 }
 
 // clockBound returns a time that follows every write that has been made so far.
@@ -102,7 +160,7 @@ func (j *erasureJob) record(ctx context.Context) error {
 	if err := j.buckets.RefreshMetadata(ctx); err != nil {
 		return err
 	}
-	j.rivalTask = j.findRunningRestore()
+	j.rivalTask = cmp.Or(j.rivalTask, j.findRunningRestore())
 	j.pollMembers(ctx, 0, false)
 	return nil
 }
@@ -136,6 +194,9 @@ func (j *erasureJob) deletePass(ctx context.Context) (numSpared int64, isDirty b
 			}
 			if err == nil {
 				return nil, nil
+			}
+			if j.IncludesLater && page.NumFound > 0 { // a late delete must not undo a write that follows the erasure
+				j.settledAt = j.clock.WallTime().Add(causal.RetryWindow + j.clock.MaxOffset())
 			}
 			unreachable, _ := j.pollMembers(ctx, 0, false)
 			return append(unreachable, "items that fail with "+rpcerr.ReasonName(rpcerr.From(err).Reason)), nil

@@ -50,16 +50,25 @@ func (s *Service) ErasePage(ctx context.Context, req erase.PageRequest) (result 
 		return result, redactScanError(err)
 	}
 	batch := &pb.BatchDeleteRequest{Bucket: b.Name, Options: options}
+	cutoff := req.Cutoff
+	if req.IncludesLater {
+		cutoff = causal.MaxHLC
+	}
 	for _, item := range page.Items {
 		if !storage.HasPartitionPrefix(item.Key, req.Selection.Key) {
 			continue
 		}
-		erased, hasLater := erasedVersions(b.Policy, item.State, req.Cutoff, page.AsOf)
+		erased, hasLater := erasedVersions(b.Policy, item.State, cutoff, page.AsOf)
 		if hasLater {
 			result.NumSpared++
 		}
 		if batch.Items, err = s.appendDelete(batch.Items, b, item.Key, erased, page.AsOf); err != nil {
 			return result, redactScanError(err)
+		}
+	}
+	if req.IncludesLater {
+		for _, item := range batch.Items {
+			item.Context = nil // a conditional delete would never succeed while clients keep changing the item
 		}
 	}
 	result.NumFound, result.Next = int64(len(batch.Items)), nextErasurePosition(req.Selection, &page)

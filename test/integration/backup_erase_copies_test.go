@@ -1,10 +1,14 @@
 package integration
 
 import (
+	"encoding/binary"
 	"errors"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/testcluster"
@@ -12,27 +16,46 @@ import (
 	"github.com/starling-db/starling/test/check/past"
 )
 
-// TestErasureSparesAnIdleSourceCluster erases in a copy that another cluster has just restored. The source is idle,
-// so it has archived nothing since, and looks like a cluster that was lost.
-func TestErasureSparesAnIdleSourceCluster(t *testing.T) {
-	testcluster.Test(t, func(t *testing.T) {
-		source := newErasureCluster(t, 1, client.ConflictSiblings)
-		source.setBoth("people")
-		source.mark()
-		_, folder := openMaintenance(t, source.archive)
-		staging := startOnArchive(t, source.archive, testcluster.Options{Nodes: 1})
-		staging.enableBackups()
-		time.Sleep(15 * time.Second)
-		staging.restoreAndWait(0, &pb.RestoreBucketRequest{
-			Bucket: "people", Cluster: folder, AtMs: source.times[0].UnixMilli(), To: "people",
+// TestErasureSparesItsSourceCluster erases in a copy that another cluster has restored. The source is idle at first, and
+// later down, so it looks like a cluster that was lost.
+func TestErasureSparesItsSourceCluster(t *testing.T) {
+	for name, isWhole := range map[string]bool{"one bucket": false, "whole cluster": true} {
+		t.Run(name, func(t *testing.T) {
+			testcluster.Test(t, func(t *testing.T) { testErasureSparesItsSourceCluster(t, isWhole) })
 		})
+	}
+}
+
+func testErasureSparesItsSourceCluster(t *testing.T, isWhole bool) {
+	source := newErasureCluster(t, 1, client.ConflictSiblings)
+	source.setBoth("people")
+	time.Sleep(15 * time.Second) // for the first full backup
+	source.mark()
+	_, folder := openMaintenance(t, source.archive)
+	staging := startOnArchive(t, source.archive, testcluster.Options{Nodes: 1})
+	time.Sleep(15 * time.Second)
+	if isWhole {
+		_, err := staging.db.RestoreCluster(t.Context(), client.ClusterRestoreRequest{At: source.times[0], SkipUsers: true, Apply: true})
+		must(t, err)
+		staging.Eventually("the bucket is restored", func() bool { return !staging.lookUpBucket(0, "people").GetRestoring() })
+		staging.enableBackups()
 		if _, err := staging.tryErase("people", client.ErasureRequest{}); !errors.Is(err, client.ErrArchive) {
 			t.Errorf("an erasure that cannot tell whether its source is running: %v", err)
 		}
-		time.Sleep(2 * archive.IdleUploadInterval)
-		wantLine(t, staging.finish(staging.startErasure("people")).Unreached, "still in use")
-		source.search("people", true, past.Scan, past.GetAt)
-	})
+		source.mark()
+	} else {
+		staging.enableBackups()
+		staging.restoreAndWait(0, &pb.RestoreBucketRequest{
+			Bucket: "people", Cluster: folder, AtMs: source.times[0].UnixMilli(), To: "people",
+		})
+	}
+	source.Stop(0)
+	time.Sleep(2*archive.IdleUploadInterval + 5*time.Second)
+	wantLine(t, staging.finish(staging.startErasure("people")).Unreached, "in use")
+	source.Start(0)
+	source.WaitReady()
+	source.db = source.ClientAt(0)
+	source.search("people", true, past.Scan, past.GetAt)
 }
 
 // TestErasureNamesAllRestoredCopies checks that an erasure also names dropped copies, and the copies of copies.
@@ -75,6 +98,40 @@ func TestErasedCounterStartsAtZero(t *testing.T) {
 		c.restoreAndWait(0, &pb.RestoreBucketRequest{Bucket: "people", AtMs: c.times[0].UnixMilli(), To: "copy"})
 		for _, bucket := range []string{"people", "copy"} {
 			c.wantContents(0, bucket, map[string][]string{erasedUser: {"2"}})
+		}
+	})
+}
+
+// TestErasedCounterLeavesTheFullBackups asserts a limit: a deleted counter keeps its canceled totals until it is purged,
+// because its writers can send them again.
+func TestErasedCounterLeavesTheFullBackups(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		const total = 7777777777777
+		c := newErasureCluster(t, 1, client.ConflictCounter)
+		_, folder := openMaintenance(t, c.archive)
+		_, err := c.db.Counter("people", client.NewKey(erasedUser, "")).Add(t.Context(), total)
+		must(t, err)
+		wantLine(t, c.finish(c.startErasure("people")).Retained, "canceled totals")
+		isInNextBackup := func() bool {
+			c.mark()
+			before := c.archive.Names()
+			_, err := c.db.StartFullBackup(t.Context())
+			must(t, err)
+			time.Sleep(30 * time.Second)
+			return slices.ContainsFunc(c.objectsWith(folder, string(binary.AppendVarint(nil, total))), func(name string) bool {
+				return !strings.HasPrefix(name, "log/") && !slices.Contains(before, folder+"/"+name)
+			})
+		}
+		if !isInNextBackup() {
+			t.Error("the total has left the full backups while its writer can still send it")
+		}
+		c.Stop(0) // the time passes faster while nothing runs
+		time.Sleep(causal.CounterWriterLifetime + causal.RetryWindow)
+		c.Start(0)
+		c.WaitReady()
+		time.Sleep(2 * time.Minute)
+		if isInNextBackup() {
+			t.Error("the total is in a full backup after its writer has expired")
 		}
 	})
 }

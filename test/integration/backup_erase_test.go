@@ -41,9 +41,10 @@ var erasureKey = archive.Key{9}
 type erasureCluster struct {
 	*cluster
 	db      *client.Client
-	archive *memarchive.Backend
-	from    time.Time   // the first second that can be read
-	times   []time.Time // the seconds that search reads
+	archive *memarchive.Backend // the archive that search reads
+	key     archive.Key         // its key
+	from    time.Time           // the first second that can be read
+	times   []time.Time         // the seconds that search reads
 }
 
 // newErasureArchive returns an empty archive.
@@ -58,12 +59,18 @@ func newErasureArchive(t testing.TB) *memarchive.Backend {
 func startOnArchive(t *testing.T, backend *memarchive.Backend, o testcluster.Options) *erasureCluster {
 	file := filepath.Join(t.TempDir(), "key")
 	must(t, os.WriteFile(file, []byte(erasureKey.Text()), 0o600))
-	o.OpenArchive = func(string, store.Options) (*store.Store, error) { return backend.Store(), nil }
+	c := &erasureCluster{archive: backend, key: erasureKey}
+	o.OpenArchive = func(location string, _ store.Options) (*store.Store, error) {
+		if location == secondArchive {
+			return c.archive.Store(), nil
+		}
+		return backend.Store(), nil
+	}
 	o.Configure = func(_ int, c *config.Config) {
 		c.Archive, c.ArchiveKey, c.ArchiveInterval = "/archive", file, 200*time.Millisecond
 		c.RequestTimeout, c.Partitions = 2*time.Second, 8
 	}
-	c := &erasureCluster{cluster: newCluster(t, o), archive: backend}
+	c.cluster = newCluster(t, o)
 	c.db = c.ClientAt(0)
 	return c
 }
@@ -152,7 +159,7 @@ func (c *erasureCluster) awaitAwaiting(e *client.Erasure, want string) {
 func (c *erasureCluster) search(bucket string, wantSecret bool, readers ...string) {
 	c.t.Helper()
 	s := past.Search{
-		Client: c.db, Archive: c.archive.Store(), Key: erasureKey, Bucket: bucket, From: c.from, Times: c.times,
+		Client: c.db, Archive: c.archive.Store(), Key: c.key, Bucket: bucket, From: c.from, Times: c.times,
 		Keys: []client.Key{client.NewKey(erasedUser, ""), client.NewKey(erasedUser, "a"), client.NewKey(keptUser, "")},
 	}
 	for _, f := range s.Run(c.t.Context(), readers...) {
@@ -238,7 +245,11 @@ func testErasureHidesThePast(t *testing.T, policy client.Conflict) {
 		}
 		c.search("people", false, past.Scan)
 	}
-	c.wantNoTraceOfKey(e)
+	numRecords := 1
+	if policy == client.ConflictLinearizable || policy == client.ConflictCounter {
+		numRecords = 2 // the second one covers derived values
+	}
+	c.wantNoTraceOfKey(e, numRecords)
 
 	// Feeds need no archive, and a restart keeps the node's copy of the record.
 	c.archive.SetFailureHook(func(string, string) error { return errors.New("out of order") })
@@ -283,14 +294,14 @@ func (c *erasureCluster) wantDeletesInFeed(cutoff time.Time, sortKeys ...string)
 }
 
 // wantNoTraceOfKey checks that the erasure is audited, and that its record, task and logs do not name the key.
-func (c *erasureCluster) wantNoTraceOfKey(e *client.Erasure) {
+func (c *erasureCluster) wantNoTraceOfKey(e *client.Erasure, numRecords int) {
 	c.t.Helper()
 	text := fmt.Sprint(c.records(), *e.Task, c.Log(0))
 	if strings.Contains(text, erasedUser) || strings.Contains(text, fmt.Sprintf("%x", erasedUser)) {
 		c.t.Errorf("the key is in %s", text)
 	}
-	if len(c.records()) != 1 || !strings.Contains(c.Log(0), "people by key") {
-		c.t.Errorf("want one record and an audit entry, got %s", text)
+	if len(c.records()) != numRecords || !strings.Contains(c.Log(0), "people by key") {
+		c.t.Errorf("want %d records and an audit entry, got %s", numRecords, text)
 	}
 }
 
@@ -474,7 +485,7 @@ func (c *erasureCluster) objectsWith(folder, text string) (names []string) {
 	s := c.archive.Clone().Store().Sub(folder)
 	for entry, err := range s.List(c.t.Context(), "", "") {
 		must(c.t, err)
-		o, err := history.Open(c.t.Context(), s, erasureKey, entry.Name)
+		o, err := history.Open(c.t.Context(), s, c.key, entry.Name)
 		must(c.t, err)
 		for item, err := range o.Items(0, o.NumBlocks()) {
 			if must(c.t, err); bytes.Contains(item.State, []byte(text)) {

@@ -128,7 +128,9 @@ func (r *run) finishErasure(db *client.Client, e *simErasure) error {
 	var last client.Task
 	wait := func(id string) bool {
 		_, _ = db.WaitTask(ctx, id, func(t *client.Task) { last = *t }) // last has the outcome
-		return last.State == client.TaskDone
+		// A resumed erasure of linearizable items erases everything up to its cutoff, but fails if it finds later values.
+		hasLaterValues := r.erasures.policy == client.ConflictLinearizable && id != e.task && last.Counter("spared").Done > 0
+		return last.State == client.TaskDone || last.State == client.TaskFailed && hasLaterValues
 	}
 	if wait(e.task) {
 		return nil

@@ -20,14 +20,16 @@ import (
 // lineage finds the buckets whose backups hold the past of a live bucket: the dropped buckets that had its name,
 // the sources of restores into any of them, and so on.
 type lineage struct {
-	store   *store.Store // the root of the archive
-	key     archive.Key
-	now     time.Time
-	snap    *metadata.Snapshot
-	bucket  *metadata.Bucket
-	plan    *Plan
-	folders map[string]*catalog
-	seen    []bucketRef
+	store  *store.Store // the root of the archive
+	key    archive.Key
+	now    time.Time
+	snap   *metadata.Snapshot
+	bucket *metadata.Bucket
+	plan   *Plan
+	// restores holds this cluster's restores, which the archived metadata may not have yet.
+	restores []metadata.RestoreRecord
+	folders  map[string]*catalog
+	seen     []bucketRef
 }
 
 // catalog holds what all versions of a cluster's archived metadata say about its buckets, by ID.
@@ -55,7 +57,7 @@ func (l *lineage) trace(ctx context.Context) error {
 		return nil
 	}
 	if r := b.LastRestore(); r != nil { // the archived metadata may not have it yet
-		if err := l.add(ctx, sourceOf(r), r, true); err != nil {
+		if err := l.add(ctx, sourceOf(r), true); err != nil {
 			return err
 		}
 	}
@@ -73,13 +75,13 @@ func (l *lineage) addParents(ctx context.Context, ref bucketRef, name string, is
 		return err
 	}
 	for _, r := range c.restores[ref.id] {
-		if err := l.add(ctx, sourceOf(r), r, isAncestor); err != nil {
+		if err := l.add(ctx, sourceOf(r), isAncestor); err != nil {
 			return err
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(c.buckets)) {
 		if other := c.buckets[id]; name == l.bucket.Name && other.Name == name {
-			if err := l.add(ctx, bucketRef{ref.folder, id}, nil, false); err != nil {
+			if err := l.add(ctx, bucketRef{ref.folder, id}, false); err != nil {
 				return err
 			}
 		}
@@ -87,8 +89,8 @@ func (l *lineage) addParents(ctx context.Context, ref bucketRef, name string, is
 	return nil
 }
 
-// add adds a bucket and its ancestors to the plan. via is the restore that has read the bucket, or nil.
-func (l *lineage) add(ctx context.Context, ref bucketRef, via *peerpb.Restore, isAncestor bool) error {
+// add adds a bucket and its ancestors to the plan.
+func (l *lineage) add(ctx context.Context, ref bucketRef, isAncestor bool) error {
 	if slices.Contains(l.seen, ref) {
 		return nil
 	}
@@ -107,9 +109,13 @@ func (l *lineage) add(ctx context.Context, ref bucketRef, via *peerpb.Restore, i
 	}
 	l.seen = append(l.seen, ref)
 	// A record would hide items that the bucket still has, and so a restore of that bucket would lose live data.
-	if inUse, err := l.isInUse(ctx, ref, b, via); err != nil || inUse {
+	if inUse, err := l.mayBeInUse(ctx, ref, b); err != nil || inUse {
+		advice := "and still in use; erase there too"
+		if ref.folder != l.ownFolder() {
+			advice = "and may still be in use; erase there too, or delete that cluster's folder if it is gone"
+		}
 		l.plan.Unreached = append(l.plan.Unreached,
-			fmt.Sprintf("bucket %q%s, which is the source of a restore and still in use; erase there too", b.Name, l.ofCluster(ref.folder)))
+			fmt.Sprintf("bucket %q%s, which is the source of a restore %s", b.Name, l.ofCluster(ref.folder), advice))
 		return err
 	}
 	l.plan.targets = append(l.plan.targets, ref)
@@ -118,9 +124,11 @@ func (l *lineage) add(ctx context.Context, ref bucketRef, via *peerpb.Restore, i
 	return l.addParents(ctx, ref, b.Name, isAncestor)
 }
 
-// isInUse reports whether a bucket still exists in a running cluster. Another cluster counts as running if it has
-// archived something recently, and after the start of the restore via. It fails if that cannot be known yet.
-func (l *lineage) isInUse(ctx context.Context, ref bucketRef, b metadata.ArchivedBucket, via *peerpb.Restore) (bool, error) {
+// mayBeInUse reports whether a bucket may still exist in a running cluster. It fails if that cannot be known yet.
+//
+// No period of silence proves that another cluster is lost, because it may be down or unable to upload. It counts as
+// lost only if an operator has replaced it in a disaster recovery, and it has archived nothing since.
+func (l *lineage) mayBeInUse(ctx context.Context, ref bucketRef, b metadata.ArchivedBucket) (bool, error) {
 	if ref.folder == l.ownFolder() {
 		_, exists := l.snap.BucketByID(ref.id)
 		return exists, nil
@@ -128,17 +136,41 @@ func (l *lineage) isInUse(ctx context.Context, ref bucketRef, b metadata.Archive
 	if b.DroppedAt != causal.MaxHLC {
 		return false, nil
 	}
-	h, err := history.ReadLatest(ctx, l.store.Sub(ref.folder), l.key, l.now)
-	if err != nil {
-		return false, err
+	recoveredAt := l.recoveryTime(ref.folder)
+	if recoveredAt == 0 {
+		return true, nil
 	}
-	wait := h.End().Time().Add(2 * archive.IdleUploadInterval).Sub(l.now)
-	if wait > 0 && h.End() <= causal.HLC(via.GetBegunHlc()) {
+	h, err := history.ReadLatest(ctx, l.store.Sub(ref.folder), l.key, l.now)
+	if err != nil || h.End() > recoveredAt {
+		return true, err
+	}
+	if wait := h.End().Time().Add(2 * archive.IdleUploadInterval).Sub(l.now); wait > 0 {
 		// An idle cluster looks like a lost one until its next upload, and a record cannot be taken back.
-		return false, fmt.Errorf("cannot tell yet whether cluster %s, the source of a restore, is still running; try again in %v",
+		return true, fmt.Errorf("cannot tell yet whether cluster %s, the source of a restore, is still running; try again in %v",
 			ref.folder, wait.Truncate(time.Second)+time.Second)
 	}
-	return wait > 0, nil
+	return false, nil
+}
+
+// recoveryTime returns when this cluster, or one that the trace has passed, last began to restore the whole cluster
+// with the given folder. It returns 0 if none has.
+func (l *lineage) recoveryTime(folder string) (at causal.HLC) {
+	include := func(r *peerpb.Restore) {
+		if r.GetWholeCluster() && sourceOf(r).folder == folder {
+			at = max(at, causal.HLC(r.GetBegunHlc()))
+		}
+	}
+	for _, r := range l.restores {
+		include(r.Restore)
+	}
+	for _, c := range l.folders {
+		for _, restores := range c.restores {
+			for _, r := range restores {
+				include(r)
+			}
+		}
+	}
+	return at
 }
 
 // catalog reads all archived metadata of a cluster, once.

@@ -11,8 +11,10 @@ type PageRequest struct {
 	Bucket    *metadata.Bucket
 	Selection archive.Selection
 	Cutoff    causal.HLC
-	Apply     bool   // false to only count the items
-	Start     []byte // the previous page's Next, or nil for the first page
+	Apply     bool // false to only count the items
+	// IncludesLater also deletes the values from after the cutoff. The bucket must be linearizable.
+	IncludesLater bool
+	Start         []byte // the previous page's Next, or nil for the first page
 	// MaxItems and MaxBytes lower the page's usual limits.
 	MaxItems, MaxBytes int
 }

@@ -29,7 +29,8 @@ type Recorder struct {
 	OpenArchive func(context.Context) (*store.Store, archive.Key, error)
 	// LockDuration is how long this node locks the objects that it uploads.
 	LockDuration time.Duration
-	// IsArchived reports whether all writes up to a segment boundary are in the archive, and hastens that.
+	// IsArchived reports whether all writes up to a segment boundary are in the archive, and hastens that. It returns
+	// false while a member uses another archive, which would lack the records.
 	IsArchived func(causal.HLC) bool
 }
 
@@ -110,13 +111,19 @@ func (r *Recorder) planBackups(ctx context.Context, p *Plan, snap *metadata.Snap
 	if err != nil {
 		return err
 	}
-	l := &lineage{store: st, key: key, now: r.Now(), snap: snap, bucket: b, plan: p, folders: make(map[string]*catalog)}
+	l := &lineage{
+		store: st, key: key, now: r.Now(), snap: snap, bucket: b, plan: p,
+		restores: r.Metadata.Restores(), folders: make(map[string]*catalog),
+	}
 	if err := l.trace(ctx); err != nil {
 		return err
 	}
 	p.Unreached = append(p.Unreached, "earlier archives, and copies of this archive until the next starling backup copy")
 	if r.LockDuration > 0 {
 		p.Retained = append(p.Retained, fmt.Sprintf("object locks of %v, or longer with prune --lock", r.LockDuration))
+	}
+	if b.Policy == causal.Counter {
+		p.Retained = append(p.Retained, "the full backups until the deleted counters are purged, which hold their canceled totals")
 	}
 	a, err := maintenance.Open(ctx, maintenance.Options{Store: st, Key: key})
 	if err != nil {

@@ -28,7 +28,7 @@ func eraseCommand(env *cmdenv.Env) *cobra.Command {
 		Short: "Delete a partition key, and hide its past in the backups",
 		Long: `Count the items with a partition key or a --prefix, and list the copies that an erasure cannot reach.
 With --apply, delete the items so that no restore, undo, history, export or change feed returns their
-earlier versions. This cannot be reverted. Later writes to the same keys are ordinary data.
+earlier versions. This cannot be reverted. Writes that follow the command are ordinary data.
 
 The erasure runs as a task, and succeeds only when all members have confirmed it. Until then, it names
 the nodes that it awaits. If it is interrupted, resume it with the command that it prints. It refuses
@@ -63,7 +63,7 @@ to start while a restore or undo of the bucket runs. You need the manage permiss
 	flags.StringVarP(&r.Bucket, "bucket", "b", metadata.DefaultBucket, "bucket name")
 	flags.Var(&prefix, "prefix", "erase all partition keys with this prefix, instead of KEY")
 	base64.Register(cmd)
-	flags.StringVar(&cutoff, "cutoff", "", "resume an erasure: erase only the writes up to this time")
+	flags.StringVar(&cutoff, "cutoff", "", "resume the erasure that had this cutoff")
 	flags.BoolVar(&r.Apply, "apply", false, "erase the items instead of only counting them")
 	return cmd
 }

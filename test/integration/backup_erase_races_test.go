@@ -1,0 +1,236 @@
+package integration
+
+import (
+	"crypto/rand"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/backup"
+	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/test/check/past"
+	"github.com/starling-db/starling/test/fake/memarchive"
+)
+
+// startErasureAround starts an erasure, and calls meanwhile between its cutoff and its first delete.
+func (c *erasureCluster) startErasureAround(meanwhile func()) *client.Erasure {
+	var once sync.Once
+	c.archive.SetFailureHook(func(operation, name string) error {
+		if operation == "create" && strings.Contains(name, archive.ErasurePrefix) {
+			once.Do(func() {
+				time.Sleep(2 * time.Second)
+				meanwhile()
+			})
+		}
+		return nil
+	})
+	return c.startErasure("people")
+}
+
+// check reports an error without ending the goroutine, which may be a node's.
+func (c *erasureCluster) check(_ any, err error) {
+	c.t.Helper()
+	if err != nil {
+		c.t.Error(err)
+	}
+}
+
+func (c *erasureCluster) wantDerivedValueFailure(e *client.Erasure) {
+	c.t.Helper()
+	task, err := c.db.WaitErasure(c.t.Context(), e, nil)
+	if err != nil || task.State != client.TaskFailed || !strings.Contains(task.Error, "erase again") {
+		c.t.Errorf("an erasure that leaves a derived value: %+v, %v", task, err)
+	}
+}
+
+// TestErasureCoversDerivedValues changes items after the cutoff, so that their new versions have the erased data.
+func TestErasureCoversDerivedValues(t *testing.T) {
+	first, second, third := client.NewKey(erasedUser, ""), client.NewKey(erasedUser, "a"), client.NewKey(erasedUser, "b")
+	for name, test := range map[string]struct {
+		policy client.Conflict
+		run    func(*erasureCluster)
+	}{
+		"linearizable": {client.ConflictLinearizable, func(c *erasureCluster) {
+			ctx := c.t.Context()
+			c.set("people", erasedUser, "a", `{"pin":`+secretMark+`}`)
+			c.set("people", erasedUser, "b", secretMark+"0")
+			e := c.finish(c.startErasureAround(func() {
+				c.check(c.db.Touch(ctx, "people", first, time.Hour))
+				c.check(c.db.Patch(ctx, "people", second, []byte(`{"seen":1}`)))
+				c.check(c.db.Add(ctx, "people", third, 1))
+				c.times = append(c.times, c.nextSecond())
+				c.check(c.db.Delete(ctx, "people", second)) // only the backups have this derived value
+			}))
+			c.wantDeletesInFeed(e.Cutoff, "", "a", "b")
+
+			// A resumed erasure cannot tell what a later value was derived from.
+			c.set("people", erasedUser, "c", "later")
+			resumed, err := c.tryErase("people", client.ErasureRequest{Cutoff: e.Cutoff})
+			must(c.t, err)
+			c.wantDerivedValueFailure(resumed)
+			c.wantContents(0, "people", map[string][]string{keptUser: {keptMark}, erasedUser: {"later"}})
+		}},
+		"lww": {client.ConflictLWW, func(c *erasureCluster) {
+			c.finish(c.startErasureAround(func() { c.check(c.db.Touch(c.t.Context(), "people", first, time.Hour)) }))
+		}},
+		"counter": {client.ConflictCounter, func(c *erasureCluster) {
+			increment := func() { c.check(c.db.Counter("people", first).Add(c.t.Context(), 10000)) }
+			c.wantDerivedValueFailure(c.startErasureAround(increment))
+			c.finish(c.startErasureAround(func() {
+				increment()
+				c.times = append(c.times, c.nextSecond())
+				c.check(c.db.Delete(c.t.Context(), "people", first))
+			}))
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testcluster.Test(t, func(t *testing.T) {
+				c := newErasureCluster(t, 1, test.policy)
+				c.setBoth("people")
+				c.mark()
+				test.run(c)
+				c.mark()
+				c.search("people", false)
+			})
+		})
+	}
+}
+
+// TestErasureOutrunsPatches erases an item that never stays unchanged between a read and a delete.
+func TestErasureOutrunsPatches(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newErasureCluster(t, 3, client.ConflictLinearizable)
+		c.set("people", keptUser, "", keptMark)
+		c.set("people", erasedUser, "", `{"pin":`+secretMark+`}`)
+		c.SetDistance([]int{0}, []int{1, 2}, 100*time.Millisecond)
+		e := c.startErasure("people")
+		for err, end := error(nil), time.Now().Add(20*time.Second); err == nil; time.Sleep(40 * time.Millisecond) {
+			if time.Now().After(end) {
+				t.Fatal("the item is still live")
+			}
+			_, err = client.Through(c.Conn(1)).Patch(t.Context(), "people", client.NewKey(erasedUser, ""), []byte(`{"seen":1}`))
+		}
+		c.finish(e)
+		c.mark()
+		c.search("people", false, past.Scan, past.History, past.Feed)
+	})
+}
+
+// TestFeedDeletesItemsThatExpireDuringAnErasure covers a consumer that has a copy from before the item got its TTL.
+func TestFeedDeletesItemsThatExpireDuringAnErasure(t *testing.T) {
+	for _, policy := range []client.Conflict{client.ConflictSiblings, client.ConflictLinearizable} {
+		t.Run(policy.String(), func(t *testing.T) {
+			testcluster.Test(t, func(t *testing.T) {
+				c := newErasureCluster(t, 1, policy)
+				c.setBoth("people")
+				c.mark()
+				c.check(c.db.Touch(t.Context(), "people", client.NewKey(erasedUser, ""), 4*time.Second))
+				e := c.finish(c.startErasureAround(func() { time.Sleep(4 * time.Second) }))
+				c.mark()
+				c.wantDeletesInFeed(e.Cutoff, "")
+			})
+		})
+	}
+}
+
+// TestErasureSurvivesADiskRollback reads a feed from a node that has the erased value again, but not the record.
+func TestErasureSurvivesADiskRollback(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newErasureCluster(t, 3, client.ConflictSiblings)
+		c.db = client.Through(c.Conn(1))
+		c.setBoth("people")
+		c.mark()
+		c.Stop(1)
+		rollBackDisk := c.SnapshotDisk(1)
+		c.startAndWaitReady(1)
+		c.db = c.ClientAt(0)
+		e := c.finish(c.startErasure("people"))
+		c.Stop(1)
+		rollBackDisk()
+		c.startAndWaitReady(1)
+		c.mark()
+		c.db = client.Through(c.Conn(1))
+		c.search("people", false, past.Scan, past.Feed, past.History)
+		c.wantDeletesInFeed(e.Cutoff, "")
+	})
+}
+
+// secondArchive is the location of the archive that rotateKey creates.
+const secondArchive = "/second"
+
+// rotateKey creates an archive with another key. It returns a function that restarts a node with that archive.
+func (c *erasureCluster) rotateKey() (switchNode func(int)) {
+	c.archive, c.key = memarchive.New(), archive.Key{10}
+	_, err := backup.Init(c.t.Context(), c.archive.Store(), c.key, rand.Reader)
+	must(c.t, err)
+	file := filepath.Join(c.t.TempDir(), "key")
+	must(c.t, os.WriteFile(file, []byte(c.key.Text()), 0o600))
+	return func(i int) {
+		c.Configure(i, func(cfg *config.Config) { cfg.Archive, cfg.ArchiveKey = secondArchive, file })
+		c.Stop(i)
+		c.startAndWaitReady(i)
+	}
+}
+
+// searchSecondArchive waits for the full backup that follows a switch, and checks that no reader has the secret.
+func (c *erasureCluster) searchSecondArchive() {
+	c.t.Helper()
+	time.Sleep(time.Minute)
+	c.times = nil
+	c.mark()
+	c.search("people", false, past.Scan, past.Export, past.GetAt, past.Restored)
+}
+
+// TestErasureSurvivesAKeyRotation erases before and after a switch to an archive with another key.
+func TestErasureSurvivesAKeyRotation(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newErasureCluster(t, 1, client.ConflictSiblings)
+		_, folder := openMaintenance(t, c.archive)
+		c.set("people", erasedUser, "", "the secret "+secretMark)
+		c.set("people", keptUser, "", keptMark)
+		c.finish(c.startErasure("people"))
+		c.rotateKey()(0)
+		c.searchSecondArchive()
+		if objects := c.objectsWith(folder, "the secret"); len(objects) > 0 {
+			t.Errorf("the new archive, which has no record, has the secret in %q", objects)
+		}
+
+		c.set("people", erasedUser, "", secretMark)
+		c.mark()
+		c.search("people", true, past.Export)
+		wantLine(t, c.finish(c.startErasure("people")).Unreached, "earlier archives")
+		c.search("people", false, past.Export, past.GetAt)
+	})
+}
+
+// TestErasureDuringAnArchiveSwitch erases through the last node that uses the old archive. The others have uploaded the
+// secret to the new one.
+func TestErasureDuringAnArchiveSwitch(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newErasureCluster(t, 2, client.ConflictSiblings)
+		switchNode := c.rotateKey()
+		switchNode(1)
+		c.db = client.Through(c.Conn(1))
+		c.setBoth("people")
+		c.db = client.Through(c.Conn(0))
+		e := c.startErasure("people")
+		time.Sleep(time.Minute)
+		if task, err := c.db.Task(t.Context(), e.Task.ID); err != nil || task.State != client.TaskRunning {
+			t.Errorf("an erasure whose record is not in the new archive: %+v, %v", task, err)
+		}
+		switchNode(0)
+		c.db = c.ClientAt(0)
+		resumed, err := c.tryErase("people", client.ErasureRequest{Cutoff: e.Cutoff})
+		must(t, err)
+		if c.finish(resumed); len(c.records()) != 1 {
+			t.Errorf("the new archive has the records %q", c.records())
+		}
+		c.searchSecondArchive()
+	})
+}
