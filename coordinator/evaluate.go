@@ -38,6 +38,8 @@ type Change struct {
 	LeaseHolder causal.RequestID
 	// TxnStep is set if the change locks or unlocks the item for a transaction.
 	TxnStep TransactionStep
+	// SkipsStream lets the change bypass a table's stream. Only an erasure sets it.
+	SkipsStream bool
 
 	// stream is the bucket's DynamoDB stream, as the proposer knows it when it evaluates the change.
 	stream tableitem.Stream
@@ -193,7 +195,7 @@ func (ch *Change) bypassesStream(last *causal.Version, present bool, write causa
 	if present {
 		stored = last.Value
 	}
-	return !ch.stream.Allows(stored, write.Value, ch.If.Kind == IfVersion)
+	return !ch.SkipsStream && !ch.stream.Allows(stored, write.Value, ch.If.Kind == IfVersion)
 }
 
 // lastVersion returns the item's latest version, or nil, and whether it is a live value at now.

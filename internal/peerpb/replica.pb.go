@@ -4100,7 +4100,9 @@ type Forward struct {
 	OnlyPromised bool `protobuf:"varint,11,opt,name=only_promised,json=onlyPromised,proto3" json:"only_promised,omitempty"`
 	// For a set, or a delete without a context, in a siblings bucket: 1 if the receiver must find the versions to replace,
 	// 3 if the context comes from the sender's read of a majority, and 2 if it comes from a weaker read. Otherwise 0.
-	Basis         uint32 `protobuf:"varint,10,opt,name=basis,proto3" json:"basis,omitempty"`
+	Basis uint32 `protobuf:"varint,10,opt,name=basis,proto3" json:"basis,omitempty"`
+	// The change is an erasure's delete, which needs no record for a DynamoDB stream.
+	SkipsStream   bool `protobuf:"varint,9,opt,name=skips_stream,json=skipsStream,proto3" json:"skips_stream,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4245,6 +4247,13 @@ func (x *Forward) GetBasis() uint32 {
 		return x.Basis
 	}
 	return 0
+}
+
+func (x *Forward) GetSkipsStream() bool {
+	if x != nil {
+		return x.SkipsStream
+	}
+	return false
 }
 
 type isForward_Request interface {
@@ -7667,7 +7676,7 @@ func (x *ConfirmErasureReply) GetUndoTask() string {
 	return ""
 }
 
-// ErasureLedger is a node's stored copy of the recent erasure records.
+// ErasureLedger is a page of a node's stored copy of the recent erasure records.
 type ErasureLedger struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// When each record may be dropped, in Unix milliseconds, keyed by the record's name.
@@ -11122,7 +11131,7 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"read_bytes\x18\b \x01(\x04R\treadBytes\x12\x1b\n" +
 	"\tleaf_hash\x18\t \x01(\fR\bleafHash\x12!\n" +
 	"\fawaits_hints\x18\n" +
-	" \x01(\bR\vawaitsHints\"\xdc\x04\n" +
+	" \x01(\bR\vawaitsHints\"\xff\x04\n" +
 	"\aForward\x12+\n" +
 	"\x03put\x18\x01 \x01(\v2\x17.starling.v1.PutRequestH\x00R\x03put\x124\n" +
 	"\x06delete\x18\x02 \x01(\v2\x1a.starling.v1.DeleteRequestH\x00R\x06delete\x124\n" +
@@ -11140,7 +11149,8 @@ const file_starling_peer_replica_proto_rawDesc = "" +
 	"\bin_batch\x18\f \x01(\bR\ainBatch\x12#\n" +
 	"\ronly_promised\x18\v \x01(\bR\fonlyPromised\x12\x14\n" +
 	"\x05basis\x18\n" +
-	" \x01(\rR\x05basisB\t\n" +
+	" \x01(\rR\x05basis\x12!\n" +
+	"\fskips_stream\x18\t \x01(\bR\vskipsStreamB\t\n" +
 	"\arequest\"\x8f\x01\n" +
 	"\x11GuaranteedForward\x12#\n" +
 	"\rsession_token\x18\x01 \x01(\tR\fsessionToken\x12*\n" +

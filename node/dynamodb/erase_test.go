@@ -30,7 +30,7 @@ func TestErasureOfATable(t *testing.T) {
 		must(backup.Init(t.Context(), backend.Store(), key, rand.Reader))
 		must(0, os.WriteFile(keyFile, []byte(key.Text()), 0o600))
 		c := apiCaller{T: t, cluster: testcluster.New(t, testcluster.Options{
-			Nodes:       1,
+			Nodes:       4,
 			Configure:   func(_ int, cfg *config.Config) { cfg.Partitions, cfg.Archive, cfg.ArchiveKey = 8, "/archive", keyFile },
 			OpenArchive: func(string, store.Options) (*store.Store, error) { return backend.Store(), nil },
 			API:         func(b *node.APIBackend) http.Handler { return New(b, http.NotFoundHandler()) },
@@ -64,7 +64,9 @@ func TestErasureOfATable(t *testing.T) {
 			}
 			return nil
 		})
-		e := must(db.StartErasure(t.Context(), client.ErasureRequest{Bucket: "people", Partition: []byte("a"), Apply: true},
+		_, others := c.cluster.Owners("people", []byte("a"))
+		eraser := client.Through(c.cluster.Conn(others[0])) // this node must forward the delete
+		e := must(eraser.StartErasure(t.Context(), client.ErasureRequest{Bucket: "people", Partition: []byte("a"), Apply: true},
 			client.Timeout(time.Minute)))
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
@@ -83,7 +85,8 @@ func TestErasureOfATable(t *testing.T) {
 			t.Errorf("the stream has %+v", consumer.events)
 		}
 		search.Times = append(search.Times, nextSecond())
-		time.Sleep(archive.IdleUploadInterval + 5*time.Second)
+		c.putValue(table, "c", "last").wantOK() // an idle cluster would archive that second only after a minute
+		time.Sleep(10 * time.Second)
 		for _, f := range search.Run(t.Context()) {
 			if all := strings.Join(f.Values, " "); f.Err != nil || strings.Contains(all, "secret") || !strings.Contains(all, "kept") {
 				t.Errorf("%s returns %q: %v", f.Reader, all, f.Err)

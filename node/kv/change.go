@@ -68,7 +68,8 @@ func (s *Service) startConditionalWrite(
 		done(nil, err)
 		return
 	}
-	f := &conditionalWriteForwarder{forwarder: forwarder{s}, request: req, bucketID: ch.bucket.ID}
+	ch.SkipsStream = callopts.From(ctx).SkipsStream
+	f := &conditionalWriteForwarder{forwarder: forwarder{s}, request: req, bucketID: ch.bucket.ID, skipsStream: ch.SkipsStream}
 	change := ch.request(req.GetAgain())
 	// A client cannot avoid contention on an item that it changes without reading it, so these changes
 	// always share the Paxos rounds of one owner.

@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/erase"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/protocol/callopts"
 	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -32,8 +33,9 @@ func (s *Service) CheckErasure(ctx context.Context, b *metadata.Bucket, selectio
 // reveals no key. The page must then be repeated.
 func (s *Service) ErasePage(ctx context.Context, req erase.PageRequest) (result erase.PageResult, err error) {
 	b := req.Bucket
-	// A table's stream must not get these deletes, because its records would hold the erased items.
 	ctx = metadata.WithTableAccess(metadata.WithBucketPins(ctx, b))
+	// A table's stream must not get these deletes, because its records would hold the erased items.
+	ctx = callopts.With(ctx, func(o *callopts.Options) { o.SkipsStream = true })
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
 	quorum := &pb.Consistency{Kind: &pb.Consistency_Level{Level: pb.Level_LEVEL_QUORUM}}

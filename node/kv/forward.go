@@ -172,9 +172,10 @@ func mutableOptions(m *peerpb.Forward) *pb.WriteOptions {
 // conditionalWriteForwarder implements coordinator.Forwarder for a conditional write.
 type conditionalWriteForwarder struct {
 	forwarder
-	request  *pb.ChangeRequest
-	bucketID uint64
-	response *pb.ChangeResponse // set when Forward succeeds
+	request     *pb.ChangeRequest
+	bucketID    uint64
+	skipsStream bool
+	response    *pb.ChangeResponse // set when Forward succeeds
 }
 
 func (f *conditionalWriteForwarder) Forward(
@@ -182,7 +183,9 @@ func (f *conditionalWriteForwarder) Forward(
 ) error {
 	m := proto.CloneOf(f.request)
 	m.Again = isRetry
-	reply, err := f.s.forward(ctx, to, &peerpb.Forward{Request: &peerpb.Forward_Change{Change: m}, BucketId: f.bucketID}, timeout)
+	reply, err := f.s.forward(ctx, to, &peerpb.Forward{
+		Request: &peerpb.Forward_Change{Change: m}, BucketId: f.bucketID, SkipsStream: f.skipsStream,
+	}, timeout)
 	if err != nil {
 		return err
 	}
@@ -293,6 +296,7 @@ func (s *Service) coordinateWithToken(
 		if err != nil {
 			return nil, err
 		}
+		ch.SkipsStream = m.GetSkipsStream()
 		resp, err := workers.Await(func(done func(*pb.ChangeResponse, error)) {
 			s.coordinator.StartChange(ctx, ch.request(req.Change.GetAgain()),
 				func(res coordinator.ChangeResult, err error) { s.finishConditionalWrite(ctx, ch, res, err, done) })

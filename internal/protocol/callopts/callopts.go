@@ -2,8 +2,8 @@
 // adapters, and the node itself, use them to change how the node treats a call.
 //
 // The options are a context value. Context values do not cross the network, so a remote caller
-// cannot set an option, and a request that is forwarded to another node carries only Priority
-// and Background.
+// cannot set an option, and a request that is forwarded to another node carries only Priority,
+// Background and SkipsStream.
 package callopts
 
 import (
@@ -25,6 +25,9 @@ type Options struct {
 	// TableAccess skips the rules that protect DynamoDB tables and stream logs from native requests.
 	// Permissions still apply. See metadata.WithTableAccess.
 	TableAccess bool
+	// SkipsStream lets a conditional write change a table without a record for its stream. kv.Service.ErasePage
+	// sets it.
+	SkipsStream bool
 
 	// Limits.
 
