@@ -69,8 +69,11 @@ func (s *Service) ErasePage(ctx context.Context, req erase.PageRequest) (result 
 		}
 	}
 	if req.IncludesLater {
+		// While clients keep changing an item, a conditional delete would never succeed, and nor would one
+		// that competes with their coordinator.
+		ctx = WithContendedItem(ctx)
 		for _, item := range batch.Items {
-			item.Context = nil // a conditional delete would never succeed while clients keep changing the item
+			item.Context = nil
 		}
 	}
 	result.NumFound, result.Next = int64(len(batch.Items)), nextErasurePosition(req.Selection, &page)
