@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"google.golang.org/grpc/codes"
 
@@ -20,6 +21,9 @@ import (
 // of the batch could apply the first puts again and skip the last. Puts that a later put makes
 // redundant are therefore never executed. They report the outcome of that put.
 //
+// That includes the puts before one that keeps the TTL, which inherits their TTL instead. If both were executed, a
+// delayed copy of the batch could store the earlier one last: its promise holds until the whole call returns.
+//
 // The order holds only within one request. The Go client therefore sends all puts of a key in one request,
 // or in consecutive requests if they do not fit.
 
@@ -28,6 +32,7 @@ type repeatedPut struct {
 	index       int // position in the request
 	conditional bool
 	keepsTTL    bool
+	ttl         time.Duration // 0 for none; if keepsTTL is set, it applies only to an absent item
 }
 
 // putPair holds the positions in a request of two puts of one key.
@@ -35,6 +40,11 @@ type putPair struct{ earlier, later int }
 
 // putOrder is the plan for the repeated keys of a batch.
 type putOrder struct {
+	// mayInheritTTL is false while a member runs release 0.8. If that node received a retry, it would execute the put that
+	// this node has skipped, and take the later one for a duplicate.
+	mayInheritTTL bool
+	// heirs lists the puts that have inherited the TTL of a put that they replace.
+	heirs []repeatedPut
 	// replaced lists the puts that are not executed, each with the later put that replaces it.
 	replaced []putPair
 	// rounds[n] lists the puts that wait for n+1 others, each with its immediate predecessor.
@@ -45,8 +55,12 @@ type putOrder struct {
 func (o *putOrder) addKey(puts []repeatedPut) {
 	var kept []repeatedPut
 	for _, put := range puts {
-		for put.replacesLast(kept) {
+		for o.replacesLast(put, kept) {
 			last := len(kept) - 1
+			if put.keepsTTL && o.mayInheritTTL {
+				put.keepsTTL, put.ttl = kept[last].keepsTTL, kept[last].ttl
+				o.heirs = append(o.heirs, put)
+			}
 			o.replaced = append(o.replaced, putPair{kept[last].index, put.index})
 			kept = kept[:last]
 		}
@@ -61,22 +75,39 @@ func (o *putOrder) addKey(puts []repeatedPut) {
 }
 
 // replacesLast reports whether p makes the last of the earlier puts redundant.
-func (p repeatedPut) replacesLast(earlier []repeatedPut) bool {
+func (o *putOrder) replacesLast(p repeatedPut, earlier []repeatedPut) bool {
 	last := len(earlier) - 1
 	if last < 0 || p.conditional || earlier[last].conditional {
 		return false
 	}
-	if !p.keepsTTL {
+	if !p.keepsTTL || o.mayInheritTTL {
 		return true
 	}
 	// A put that keeps the TTL still sets it if the item is absent, so another put must precede it.
 	return earlier[last].keepsTTL && last > 0 && !earlier[last-1].conditional
 }
 
+// withInheritedTTLs returns the items to execute in place of those of the request, which it does not modify.
+func (o *putOrder) withInheritedTTLs(items []*pb.BatchPutItem) []*pb.BatchPutItem {
+	if len(o.heirs) == 0 {
+		return items
+	}
+	items = slices.Clone(items)
+	for _, heir := range o.heirs {
+		item := items[heir.index]
+		sealed, _ := cutContextExpiry(item.GetContext()) // the expiration time would override the inherited TTL
+		items[heir.index] = &pb.BatchPutItem{
+			Key: item.Key, Value: item.Value, Context: sealed, RequestId: item.RequestId, Attempt: item.Attempt,
+			Ttl: writeTTLProto(heir.ttl, heir.keepsTTL),
+		}
+	}
+	return items
+}
+
 // orderPuts plans the puts of repeated keys, and marks those that must not start yet as deferred.
 // put(i) builds the request for item i.
 func (b *writeBatch) orderPuts(ctx context.Context, items []*pb.BatchPutItem, put func(int) *peerpb.Forward) putOrder {
-	var order putOrder
+	order := putOrder{mayInheritTTL: b.s.membersProveAttempts()}
 	if b.sharedSettings != nil && b.sharedSettings.bucket.Policy == causal.Siblings {
 		return order
 	}
@@ -117,7 +148,7 @@ func (b *writeBatch) validateRepeatedPuts(
 			b.outcomes[i].err = err
 		} else if w.bucket.Policy != causal.Siblings {
 			conditional := w.bucket.Policy == causal.Linear && len(req.GetContext()) > 0
-			puts = append(puts, repeatedPut{index: i, conditional: conditional, keepsTTL: w.TTLUpdate != nil})
+			puts = append(puts, repeatedPut{index: i, conditional: conditional, keepsTTL: w.TTLUpdate != nil, ttl: w.Write.TTL})
 		}
 	}
 	return puts

@@ -33,6 +33,20 @@ func resolveWriteTTL(b *metadata.Bucket, t *pb.TimeToLive) (ttl time.Duration, k
 	return ttl, true, err
 }
 
+// writeTTLProto is the inverse of resolveWriteTTL, for any bucket.
+func writeTTLProto(ttl time.Duration, keep bool) *pb.TimeToLive {
+	switch {
+	case keep && ttl == 0:
+		return &pb.TimeToLive{Kind: &pb.TimeToLive_None{}, Keep: &pb.KeepTimeToLive{Initial: &pb.KeepTimeToLive_None{None: true}}}
+	case keep:
+		initial := &pb.KeepTimeToLive_Ms{Ms: ttl.Milliseconds()}
+		return &pb.TimeToLive{Kind: &pb.TimeToLive_None{}, Keep: &pb.KeepTimeToLive{Initial: initial}}
+	case ttl == 0:
+		return &pb.TimeToLive{Kind: &pb.TimeToLive_None{None: true}}
+	}
+	return &pb.TimeToLive{Kind: &pb.TimeToLive_Ms{Ms: ttl.Milliseconds()}}
+}
+
 // A put that keeps the TTL may find that the value which its client read has expired or was deleted since. The put
 // must then expire when that value would have, or it could make it permanent. But a client that read no value is
 // creating the item, and its history covers the same versions. The context of an expiring value therefore has a prefix:
