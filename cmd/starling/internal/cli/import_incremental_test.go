@@ -375,20 +375,26 @@ func TestImportIncrementalLateWrite(t *testing.T) {
 	for _, delayed := range []string{"BatchPut", "BatchDelete"} {
 		for _, interrupt := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/interrupt=%t", delayed, interrupt), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { testLateWrite(t, delayed, interrupt) })
+				synctest.Test(t, func(t *testing.T) { testLateWrite(t, delayed, interrupt, false) })
 			})
 		}
 	}
+	t.Run("a command for each export", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) { testLateWrite(t, "BatchPut", true, true) })
+	})
 }
 
-func testLateWrite(t *testing.T, delayed string, interrupt bool) {
+func testLateWrite(t *testing.T, delayed string, interrupt, separately bool) {
 	c, s := startWithTables(t, "orders"), newSourceTable(t)
 	s.put(1)
-	s.exportFull()
+	dirs := []string{s.exportFull()}
 	delete(s.items, 1)
-	s.exportChanges("NEW_IMAGE")
+	dirs = append(dirs, s.exportChanges("NEW_IMAGE"))
 	s.put(1)
-	s.exportChanges("NEW_IMAGE")
+	dirs = append(dirs, s.exportChanges("NEW_IMAGE"))
+	if !separately {
+		dirs = []string{s.root}
+	}
 
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -410,7 +416,7 @@ func testLateWrite(t *testing.T, delayed string, interrupt bool) {
 		<-ctx.Done()
 		return ctx.Err()
 	})
-	args := []string{"import", "orders", s.root, "--timeout", "1s"}
+	args := []string{"import", "orders", dirs[0], "--timeout", "1s"}
 	r := cli{cluster: c.cluster, ctx: ctx}.run(t, args...)
 	c.cluster.Intercept(nil)
 	if interrupt {
@@ -418,6 +424,9 @@ func testLateWrite(t *testing.T, delayed string, interrupt bool) {
 	}
 	if r.code != cmdenv.ExitOK {
 		t.Fatalf("exit %d: %s", r.code, r.stderr)
+	}
+	for _, dir := range dirs[1:] {
+		c.mustRun(t, "import", "orders", dir)
 	}
 
 	conn, err := grpc.NewClient("passthrough:///"+c.cluster.Addrs()[0],

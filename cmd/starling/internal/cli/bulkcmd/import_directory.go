@@ -85,6 +85,9 @@ func openExportDirectory(
 		env.Notef("Checking the data files against the export's manifest.")
 		err = manifest.checkContents(ctx, paths, f.rowOptions())
 	}
+	if err == nil && manifest.summary != nil { // the next command may import an increment of this export
+		err = in.awaitLateWrites(ctx, env)
+	}
 	return in, err
 }
 
