@@ -209,6 +209,11 @@ func (k *credential) renew(c *Client, done chan struct{}, isReplacement bool) {
 	next, err := k.fetchToken(ctx, c)
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	k.renewDone = nil
+	defer close(done)
+	if k.cached.rejected && !isReplacement && (err != nil || next.token.Reveal() == k.cached.token.Reveal()) {
+		return // this poll began before the rejection, so it may have missed the replacement
+	}
 	if k.lastRenewErr = err; err != nil {
 		k.lastRenewFailedAt = time.Now()
 	} else {
@@ -218,8 +223,6 @@ func (k *credential) renew(c *Client, done chan struct{}, isReplacement bool) {
 		}
 		k.cached = next
 	}
-	k.renewDone = nil
-	close(done)
 }
 
 // invalidateTokenForRetry is called when a node rejects a bearer token. generation identifies that

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -106,4 +107,41 @@ func TestRejectedTokenIsReplacedOnce(t *testing.T) {
 		i.checkToken(t, "after a while", "4")
 		i.client.wg.Wait()
 	})
+}
+
+// A poll has read a token file that was empty or outdated, and ends only after a node has rejected the old token.
+func TestSlowPollDoesNotHideReplacement(t *testing.T) {
+	for _, polled := range []string{"", "old"} {
+		synctest.Test(t, func(t *testing.T) {
+			file, i := "old", newFakeTokenIssuer(t, 0)
+			var mu sync.Mutex
+			i.fetchToken = tokenCredential(func(context.Context) (string, error) {
+				mu.Lock()
+				text := file
+				mu.Unlock()
+				time.Sleep(100 * time.Millisecond)
+				if text == "" {
+					return "", errors.New("the file is empty")
+				}
+				return text, nil
+			}, tokenFileRefreshInterval).fetchToken
+			i.isReplaced = func(token secret.Text) bool { return token.Reveal() != file }
+			write := func(text string) {
+				mu.Lock()
+				defer mu.Unlock()
+				file = text
+			}
+			i.checkToken(t, "first", "old")
+			time.Sleep(tokenFileRefreshInterval)
+			write(polled)
+			i.checkToken(t, "during the poll", "old")
+			synctest.Wait()
+			write("new")
+			if !i.invalidateTokenForRetry(i.currentGeneration()) {
+				t.Error("a rejected token was not invalidated")
+			}
+			i.checkToken(t, fmt.Sprintf("after a poll has read %q", polled), "new")
+			i.client.wg.Wait()
+		})
+	}
 }
