@@ -159,10 +159,10 @@ func (sr *sourceReader) throttlePage(ctx context.Context, page *peerpb.PullRange
 	return sr.throttle(ctx, numOmitted*budget.OmittedItemCost)
 }
 
-// readPage fetches one page and advances the cursor. If there is no client traffic, it buffers
-// several pages and merges them into the local store together. Otherwise it merges each page
-// immediately. The started argument is false for the first request to the source. size is the
-// page's size in bytes.
+// readPage fetches one page and advances the cursor. If there is no client traffic and the source is
+// nearby, it buffers several pages and merges them into the local store together. Otherwise it merges
+// each page immediately. The started argument is false for the first request to the source. size is
+// the page's size in bytes.
 func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64, more bool, err error) {
 	opts := sr.streamer.opts
 	buckets := opts.Catalog.BucketsInGroup(sr.task.Group)
@@ -204,7 +204,9 @@ func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64,
 	idle := opts.Budget.Stream.ClientsIdle()
 	full := sr.pendingMergeBytes >= sr.streamer.checkpointBytes || len(sr.pendingMerges) >= maxBufferedItems ||
 		sr.streamer.isLowOnSpace(sr.task)
-	if !idle || !page.GetMore() || len(purges) > 0 || full {
+	// A new epoch ends the read and discards its buffer, and a rebalance often commits while the new owner is still
+	// streaming. A distant source's pages are too costly to fetch twice.
+	if !idle || !page.GetMore() || len(purges) > 0 || full || opts.Members.IsDistant(sr.source) {
 		if err := sr.storePending(ctx, idle, size); err != nil {
 			return 0, false, fmt.Errorf("%w: %w", errLocalFailure, err)
 		}

@@ -219,6 +219,28 @@ func TestPagesAreBufferedOnlyWhenIdle(t *testing.T) {
 	}
 }
 
+// The commit of a rebalance interrupts the streams of the new owners.
+func TestInterruptedStreamKeepsDistantPages(t *testing.T) {
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
+		r.fillSourcesWith(6*MaxPageItems, 1)
+		r.checkpointThreshold, r.opts.Members = 4<<20, distantMembers{r}
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		r.interceptReply = func(_ ring.NodeID, _ *peerpb.PullRangeReply, err *error) {
+			if len(r.requests) == 3 {
+				cancel()
+				*err = ctx.Err()
+			}
+		}
+		if err := r.newStreamer().Stream(ctx, 6, []Task{r.streamTask}); !errors.Is(err, context.Canceled) {
+			t.Fatalf("got %v, want a canceled stream", err)
+		}
+		if _, items := rangeHashes(r.store, []uint64{bucket}, r.streamTask.Transfer); items != 2*MaxPageItems {
+			t.Errorf("%d items are stored, want the %d of two pages", items, 2*MaxPageItems)
+		}
+	})
+}
+
 func TestBufferOfSmallItemsIsBounded(t *testing.T) {
 	runWithFixture(t, func(t *testing.T, r *streamFixture) {
 		r.fillSourcesWith(2*maxBufferedItems, 1)
