@@ -249,10 +249,16 @@ func TestHintOfAnUnknownBucket(t *testing.T) {
 // owners.
 func TestIdleWatermarkRoundTraffic(t *testing.T) {
 	long.Test(t)
+	testcluster.Test(t, testIdleWatermarkRoundTraffic)
+}
+
+// The test starts the rounds itself. With a short repair interval, it would also count a random number of
+// scheduled anti-entropy sessions, and the bytes of unfinished rounds.
+func testIdleWatermarkRoundTraffic(t *testing.T) {
 	const partitions = 256 // more partitions amortize the per-message overhead
-	c := newParallelCluster(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
+	c := newCluster(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
 		withFrequentWatermarkRounds(i, cfg)
-		cfg.Partitions, cfg.RepairInterval = partitions, 8*time.Second
+		cfg.Partitions, cfg.RepairInterval = partitions, time.Hour
 	}})
 	for i := range 1000 {
 		c.put(i%c.Size(), &pb.PutRequest{
@@ -260,15 +266,28 @@ func TestIdleWatermarkRoundTraffic(t *testing.T) {
 			Options: &pb.WriteOptions{W: levelAll},
 		})
 	}
-	rounds := func(n float64, since float64) {
-		c.Eventually(fmt.Sprint(n, " rounds of each partition"), func() bool { return c.metricSum("round_partitions_total") >= since+n*partitions })
+	time.Sleep(time.Minute) // the sessions and rounds that follow a start
+	numAdvanced := func() (n uint64) {
+		for i := range c.Size() {
+			n += hooks(c.Node(i)).watermarkRounds.Stats().PartitionsAdvanced
+		}
+		return n
 	}
-	rounds(2, 0)
+	rounds := func(n int) {
+		for range n {
+			target := numAdvanced() + partitions
+			for i := range c.Size() {
+				hooks(c.Node(i)).watermarkRounds.ExpediteRounds()
+			}
+			c.Eventually("a round of each partition", func() bool { return numAdvanced() >= target })
+		}
+	}
+	rounds(2)
 	const pairs, want = 3, 64
-	begun, before := c.metricSum("round_partitions_total"), c.bulkBytes()
+	begun, before := numAdvanced(), c.bulkBytes()
 	repaired := c.metricSum("repair_items_fetched_total") + c.metricSum("repair_items_pushed_total")
-	rounds(3, begun)
-	bytes, advanced := c.bulkBytes()-before, c.metricSum("round_partitions_total")-begun
+	rounds(3)
+	bytes, advanced := c.bulkBytes()-before, float64(numAdvanced()-begun)
 	each := bytes / advanced / pairs
 	t.Logf("%.0f bytes for %.0f partitions: %.1f for each pair", bytes, advanced, each)
 	if each >= want || bytes == 0 {
