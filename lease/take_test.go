@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -60,6 +61,51 @@ func TestLateAcquisitionLeavesReleasedLeaseFree(t *testing.T) {
 			if _, err := kv.Change(t.Context(), late.Load()); status.Code(err) != codes.InvalidArgument {
 				t.Errorf("an invalid holder got %v, want INVALID_ARGUMENT", err)
 			}
+		})
+	}
+}
+
+// A lease's item recognizes a late copy of the acquiring write, also after the lease has expired. It cannot tell a late
+// call with the same holder, as the HTTP API makes for a delayed request, from one whose caller still wants the lease.
+func TestLateAcquisitionOfExpiredLease(t *testing.T) {
+	for _, delay := range []time.Duration{DefaultTTL + 2*time.Second, causal.RetryWindow + 2*time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := memcluster.Start(t, 3)
+			c, ctx := connect(t, cluster), t.Context()
+			mustRelease(t, mustAcquire(t, c, "creates the bucket"))
+			var late atomic.Pointer[pb.ChangeRequest]
+			cluster.Intercept(func(_ context.Context, _ string, request any) error {
+				if change, ok := request.(*pb.ChangeRequest); ok {
+					late.CompareAndSwap(nil, change)
+				}
+				return nil
+			})
+			holder := Holder(newHolder(t, c))
+			take := func(opts ...Option) Info {
+				t.Helper()
+				info, err := Take(ctx, c.Client, "job", append(opts, NoWait())...)
+				if err != nil {
+					t.Fatal(err)
+				}
+				return info
+			}
+			first := take(holder)
+			time.Sleep(delay)
+			_, _ = dialKV(t, cluster).Change(ctx, late.Load()) // no client waits for the answer
+			other := take()
+			if _, err := Take(ctx, c.Client, "job", holder, NoWait()); !errors.Is(err, ErrHeld) {
+				t.Errorf("a late call beside another holder got %v, want ErrHeld", err)
+			}
+
+			time.Sleep(delay)
+			if again := take(holder); again.Token <= other.Token {
+				t.Errorf("a late call got the token %x after %x", again.Token, other.Token)
+			}
+			if _, err := Renew(ctx, c.Client, "job", first.Token); !errors.Is(err, ErrLost) {
+				t.Errorf("a renewal with the expired token got %v, want ErrLost", err)
+			}
+			time.Sleep(DefaultTTL + 2*time.Second)
+			take()
 		})
 	}
 }
