@@ -29,7 +29,9 @@ func TestErasureSparesItsSourceCluster(t *testing.T) {
 func testErasureSparesItsSourceCluster(t *testing.T, isWhole bool) {
 	source := newErasureCluster(t, 1, client.ConflictSiblings)
 	source.setBoth("people")
-	time.Sleep(15 * time.Second) // for the first full backup
+	_, err := source.db.StartFullBackup(t.Context())
+	must(t, err)
+	time.Sleep(30 * time.Second)
 	source.mark()
 	_, folder := openMaintenance(t, source.archive)
 	staging := startOnArchive(t, source.archive, testcluster.Options{Nodes: 1})
