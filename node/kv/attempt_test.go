@@ -112,7 +112,9 @@ func TestCloneSharingValueKeepsEveryField(t *testing.T) {
 	m := &peerpb.Forward{Request: &peerpb.Forward_Put{Put: put}, BucketId: 1, Priority: true, InBatch: true, OnlyPromised: true, Basis: 1}
 	for _, message := range []protoreflect.Message{m.ProtoReflect(), put.ProtoReflect()} {
 		for i, fields := 0, message.Descriptor().Fields(); i < fields.Len(); i++ {
-			if f := fields.Get(i); !message.Has(f) && f.ContainingOneof() == nil && f.Name() != "node_writer" { // of increments
+			f := fields.Get(i)
+			isForPuts := f.Name() != "node_writer" && f.Name() != "skips_stream" // those of increments and changes
+			if !message.Has(f) && f.ContainingOneof() == nil && isForPuts {
 				t.Errorf("the test does not cover %s", f.FullName())
 			}
 		}

@@ -27,8 +27,8 @@ func TestTransactionStepEncoding(t *testing.T) {
 		},
 	}
 	for field, value := range reflect.ValueOf(want.Change).Fields() {
-		// The proposer sets the unexported fields, and a transaction has neither a lease nor a patch.
-		if value.IsZero() && field.IsExported() && field.Name != "LeaseHolder" && field.Name != "Patch" {
+		// The proposer sets the unexported fields, and a transaction has no lease, patch or erasure.
+		if value.IsZero() && field.IsExported() && field.Name != "LeaseHolder" && field.Name != "Patch" && field.Name != "SkipsStream" {
 			t.Errorf("the test does not cover Change.%s", field.Name)
 		}
 	}
