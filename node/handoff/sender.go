@@ -26,11 +26,16 @@ type Sender struct {
 	view        *cluster.View
 	peers       *peers.Peers
 	coordinator *coordinator.Coordinator
+	store       *storage.Store
+	clock       *causal.Clock
+	census      chan hintCensus // holds the latest one, and serves as its lock
 }
 
 // NewSender returns a Sender.
-func NewSender(view *cluster.View, p *peers.Peers, c *coordinator.Coordinator) *Sender {
-	return &Sender{view: view, peers: p, coordinator: c}
+func NewSender(view *cluster.View, p *peers.Peers, c *coordinator.Coordinator, store *storage.Store, clock *causal.Clock) *Sender {
+	s := &Sender{view: view, peers: p, coordinator: c, store: store, clock: clock, census: make(chan hintCensus, 1)}
+	s.census <- hintCensus{}
+	return s
 }
 
 // IsLocalOwner reports whether this node is an owner of k. During a rebalance, owners in both the
@@ -49,7 +54,11 @@ func (s *Sender) IsLocalOwner(k storage.Key) bool {
 // Send delivers a batch of hints concurrently and returns one result for each.
 func (s *Sender) Send(ctx context.Context, target ring.NodeID, batch []hinted.Handoff) []error {
 	errs := make([]error, len(batch))
-	send := func(i int) { errs[i] = s.send(ctx, target, batch[i]) }
+	send := func(i int) {
+		if errs[i] = s.send(ctx, target, batch[i]); errs[i] == nil {
+			s.logIfScansMayHaveMissed(ctx, target, batch[i])
+		}
+	}
 	if slices.ContainsFunc(batch, func(h hinted.Handoff) bool { return s.OwnersChanged(h.Hint) }) {
 		// Writes to the current owners compete with client requests, so fewer run at once.
 		workers.ParallelFor(len(batch), send)

@@ -29,9 +29,6 @@ const (
 	// feed. The feed starts this long before the scan, to include writes that were still in flight
 	// when the scan began. A write can be retried with its original timestamp for up to a minute,
 	// so the margin exceeds that.
-	//
-	// The feed comes from the backup log. If backups were enabled within the margin, the feed can
-	// miss a write that was in flight at that moment.
 	feedStartMarginForScan = 90 * time.Second
 	// maxFeedReplayForHints limits how much earlier such a feed starts because of hints. Changes are retained
 	// for 24 hours, and the start must still be within that time when the scan ends.
@@ -153,7 +150,8 @@ func (w *watcher) startTimestamp(req *pb.WatchRequest) (causal.HLC, error) {
 //
 // A scan asks at least half of a partition's owners, so it misses a write only if that many of them still await
 // a hint. One dead node therefore does not count at N = 3, however old its hints are. A hint that is delivered
-// after this call only helps the scan.
+// after this call only helps the scan. If a silent node hides a hint, or the feed cannot start that early, the
+// write arrives late instead: package handoff adds it to the log again when it delivers the hint.
 func (s *Service) ageOfUndeliveredWrites(ctx context.Context, b *metadata.Bucket) (oldest time.Duration) {
 	ageByTarget := make(map[string]time.Duration)
 	for _, h := range s.listHints(ctx) {
