@@ -30,7 +30,7 @@ func (p *Purger) ruleFor(k leafID) purgeRule {
 	}
 	group, policy := (*buckets)(k.bucket)
 	watermarks := p.watermarks.For(group, k.token())
-	return purgeRule{policy: policy, gcThreshold: watermarks.GCThreshold, cutoff: p.watermarks.purgeCutoff(watermarks)}
+	return purgeRule{policy: policy, gcThreshold: watermarks.GCThreshold, cutoff: p.watermarks.purgeCutoff(watermarks, policy)}
 }
 
 // apply returns the state of r without its garbage, and whether it had any.

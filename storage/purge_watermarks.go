@@ -39,6 +39,18 @@ type Watermarks struct {
 	register.Standing
 }
 
+// FinalUpTo returns the time up to which a bucket's tombstones may count as deletes that took effect.
+//
+// A linearizable tombstone may be a proposal that was never chosen. Every owner has it below the GC threshold, but a
+// write that was prepared without seeing it can still succeed until its ballot is settled. A read that found no trace
+// of the item would report it as absent, and a later read would return a value that derives from the deleted one.
+func (c Watermarks) FinalUpTo(policy causal.Policy) causal.HLC {
+	if policy == causal.Linear {
+		return c.Settled
+	}
+	return causal.MaxHLC
+}
+
 // stateForMerge returns the watermarks that apply when an incoming state is merged. The result has no
 // versions, only the low watermark (Floor) and the tombstone GC threshold (PurgeLevel).
 func (c Watermarks) stateForMerge() causal.State {
@@ -313,10 +325,10 @@ func (ws *WatermarkStore) ballotCutoff(group int, token, from uint64) uint64 {
 // cutoff trails the GC threshold by a safety margin (see causal.PurgeBefore), and never exceeds the
 // timestamp up to which the backup archive is complete. It is zero while the partition is
 // rebuilding.
-func (ws *WatermarkStore) purgeCutoff(c Watermarks) causal.HLC {
+func (ws *WatermarkStore) purgeCutoff(c Watermarks, policy causal.Policy) causal.HLC {
 	clock := ws.engine.clock.Load()
 	if clock == nil || c.Rebuilding {
 		return 0
 	}
-	return min(causal.PurgeBefore(c.GCThreshold, clock.MaxOffset()), ws.engine.segments.ArchivedUpTo())
+	return min(causal.PurgeBefore(c.GCThreshold, clock.MaxOffset()), ws.engine.segments.ArchivedUpTo(), c.FinalUpTo(policy))
 }

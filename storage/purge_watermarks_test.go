@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/protocol/register"
 )
 
 const testPartitionBits = 4 // 16 partitions
@@ -299,5 +300,34 @@ func TestForEachUndeliveredUpTo(t *testing.T) {
 	}
 	if got := found(between, func(_ NodeID, _, token uint64) bool { return token != early.Token }); len(got) != 0 {
 		t.Fatalf("%x", got)
+	}
+}
+
+// Two watermark rounds in quick succession raise the GC threshold past a delete that was never chosen. A write that
+// was prepared without seeing the delete can still replace it, so the item must not look absent yet.
+func TestUnsettledTombstoneIsNotPurged(t *testing.T) {
+	s, k := openTestStore(t, vfs.NewMem()), testKey("k", "")
+	deleted := proposedState(causal.Ballot{Number: uint64(s.advanceClock(t, time.Second)), Actor: 1}, "")
+	deleted.Versions[0].Tombstone = true
+	roundTime := s.advanceClock(t, 5*time.Minute)
+	late := causal.Ballot{Number: uint64(s.advanceClock(t, 15*time.Second)), Actor: 2}
+	s.vote(t, k, register.Message[causal.State]{Kind: register.Prepare, Ballot: late})
+	repair := MergeRequest{Key: k, Policy: causal.Linear, Group: 3, State: deleted}
+	s.merge(t, repair)
+	collect := func() causal.State {
+		_, err := s.Purger().Purge(t.Context(), func(uint64) (int, causal.Policy) { return 3, causal.Linear }, noDelay)
+		must(t, err)
+		s.merge(t, repair) // a merge purges too
+		return s.get(t, k)
+	}
+
+	w := s.setWatermarks(t, k, roundTime, roundTime, false)
+	if collect(); !s.queryRegister(t, k).StoredWithoutVote {
+		t.Error("the replica vouches for the item's absence, although it has promised to accept a write")
+	}
+	w.Settled = roundTime
+	must(t, s.WatermarkStore().Set(t.Context(), testPartitionBits, []Watermarks{w}))
+	if state := collect(); !state.IsEmpty() {
+		t.Errorf("the settled tombstone is still there: %v", state)
 	}
 }

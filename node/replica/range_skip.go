@@ -10,12 +10,12 @@ import (
 
 // withLocalCutoff returns opts, which may be nil, with a cutoff that covers the versions that a
 // replica with the given watermarks may have purged.
-func withLocalCutoff(opts *deadspan.Options, w storage.Watermarks) *deadspan.Options {
+func withLocalCutoff(opts *deadspan.Options, w storage.Watermarks, policy causal.Policy) *deadspan.Options {
 	if opts == nil {
 		return nil
 	}
 	local := *opts
-	local.Cutoff = max(local.Cutoff, deadspan.CutoffFor(min(w.GCThreshold, w.LowWatermark)))
+	local.Cutoff = max(local.Cutoff, min(deadspan.CutoffFor(min(w.GCThreshold, w.LowWatermark)), w.FinalUpTo(policy)))
 	return &local
 }
 

@@ -12,9 +12,11 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/peerpb"
+	"github.com/starling-db/starling/internal/protocol/deadspan"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/storage"
 )
 
 func TestTokenBounds(t *testing.T) {
@@ -90,6 +92,21 @@ func TestReadChecksKeyBeforeReadiness(t *testing.T) {
 		_, err := s.parseReadKey(&peerpb.ReadState{Item: &pb.ItemAddress{BucketId: 1, PartitionKey: []byte(key)}})
 		if err == nil || (rpcerr.From(err).Reason == pb.Reason_REASON_NOT_READY) != wantNotReady {
 			t.Errorf("key %q: got %v, want an error with NOT_READY=%t", key, err, wantNotReady)
+		}
+	}
+}
+
+// A dead span that omits a linearizable tombstone passes for a vote on it; see storage.Watermarks.FinalUpTo.
+func TestUnsettledTombstoneIsNotSkipped(t *testing.T) {
+	deletedAt, threshold := causal.NewHLC(1000, 0), causal.NewHLC(100_000, 0)
+	tombstone := causal.State{Versions: []causal.Version{{Dot: causal.Dot{Actor: 1, HLC: deletedAt}, Tombstone: true}}}.
+		WithBallot(causal.Ballot{Number: uint64(deletedAt), Actor: 1})
+	w := storage.Watermarks{LowWatermark: threshold, GCThreshold: threshold}
+	for _, w.Settled = range []causal.HLC{0, deletedAt - 1, deletedAt} {
+		opts := withLocalCutoff(&deadspan.Options{}, w, causal.Linear)
+		isVote := w.Counts(tombstone.Ballot(), true)
+		if _, isSkipped := deadspan.Summarize([]byte("k"), tombstone, !isVote, 0, opts.Cutoff); isSkipped != isVote {
+			t.Errorf("settled up to %v: skipped = %t, want %t", w.Settled, isSkipped, isVote)
 		}
 	}
 }
