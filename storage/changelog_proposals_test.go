@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"crypto/rand"
 	"slices"
 	"testing"
 	"time"
@@ -75,6 +76,46 @@ func TestSegmentEndsAfterItsBallots(t *testing.T) {
 		s.time.advance(100 * time.Millisecond)
 		if got := s.segmentItems(t, s.finishSegment(t), s.ProcessID())["k"]; len(got) != 1 {
 			t.Errorf("stored: %t; the segment of the ballot's second has %d states, want 1", isStored, len(got))
+		}
+	}
+}
+
+// A restore or an undo looks for request IDs, of which a hot item evicts some within one segment.
+func TestSegmentShowsEveryRequestID(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	must(t, s.BackupChangeLog().Start(t.Context(), s.clock.Latest()))
+	s.finishSegment(t)
+	var state causal.State
+	// Each case is a segment. The first fills the item, which must not cost the following ones a second state.
+	for _, c := range []struct{ numRequests, maxStates int }{{2500, 3}, {10, 1}, {200, 1}, {1500, 2}} {
+		var ids []causal.RequestID
+		for i := range c.numRequests {
+			d := causal.Dot{Actor: 1, HLC: s.advanceClock(t, 0)}
+			if i%20 == 0 && c.numRequests > 1000 {
+				d.HLC = s.advanceClock(t, time.Millisecond)
+			}
+			id, err := causal.NewRequestID(d.HLC.Millis(), rand.Reader)
+			must(t, err)
+			if ids = append(ids, id); i%3 == 1 {
+				state = causal.RecordRejection(state, d, id)
+			} else {
+				state = causal.ApplyRegisterWrite(state, d, causal.Write{RequestID: id}, 0)
+			}
+			if i%10 == 9 { // one proposal has many requests
+				state = state.WithBallot(causal.Ballot{Number: uint64(d.HLC), Actor: 1})
+				s.vote(t, testKey("k", ""), register.Message[causal.State]{Kind: register.Accept, Ballot: state.Ballot(), Value: state})
+			}
+		}
+		logged := s.segmentItems(t, s.finishSegment(t), s.ProcessID())["k"]
+		missing := slices.DeleteFunc(ids, func(id causal.RequestID) bool {
+			return slices.ContainsFunc(logged, func(s causal.State) bool {
+				status := s.LookupRequest(id, 0, true)
+				return status == causal.RequestApplied || status == causal.RequestRejected
+			})
+		})
+		if len(missing) > 0 || len(logged) > c.maxStates {
+			t.Errorf("%d requests: the segment lacks %d of them and has %d states, want 0 and at most %d",
+				c.numRequests, len(missing), len(logged), c.maxStates)
 		}
 	}
 }

@@ -110,6 +110,9 @@ type segmentShard struct {
 	// chosenBallots maps an item key to the ballot of this process's latest Paxos proposal that a
 	// majority accepted. See ResolveProposal.
 	chosenBallots map[string]causal.Ballot
+	// loggedStates maps the key of a hot linearizable item to its latest state that the log is known to have. Only
+	// the open segment needs it. See stateToKeep.
+	loggedStates map[string]*causal.State
 }
 
 // segmentEntry records a change to an item.
@@ -121,7 +124,7 @@ type segmentEntry struct {
 	processID uint64
 	// extraState, if not nil, is a state that must be archived but may be missing from the
 	// snapshot. If an item was written and then removed within the segment, it is the item's last
-	// state. It can also be a state passed to RecordState.
+	// state. It can also be a state passed to RecordState, or a result of stateToKeep.
 	extraState *causal.State
 	// record is the encoded record that this process wrote, or nil if it must be read from the
 	// snapshot.
@@ -338,6 +341,7 @@ func (sl *BackupChangeLog) rotateWithLimit(h causal.HLC, maxFinished int) {
 	next := &Segment{Start: end, segmentLog: sl}
 	for i := range next.shards { // expect about as many entries as in the previous segment
 		next.shards[i].entries = make([]segmentEntry, 0, len(sl.openSegment.shards[i].entries)*5/4)
+		sl.openSegment.shards[i].loggedStates = nil
 	}
 	sl.openSegment = next
 }
@@ -397,11 +401,14 @@ func (sl *BackupChangeLog) addEntry(ch *recordChange, own bool) {
 	case ch.removedState != nil || needsScan:
 		return
 	}
-	*word |= bit
 	n := segmentEntry{
 		key: ch.dbKey, token: binary.BigEndian.Uint64(ch.dbKey[9:]), processID: ch.processID,
 		extraState: ch.removedState,
 	}
+	if ch.eviction != nil {
+		n.extraState = sh.stateToKeep(ch.dbKey, ch.eviction, *word&bit == 0)
+	}
+	*word |= bit
 	if own && !ch.skipCache && !needsScan && sl.retainedBytes.Load() < maxRetainedRecordBytes {
 		n.record = ch.record
 		sl.retainedBytes.Add(int64(len(n.record)))

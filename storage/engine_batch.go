@@ -64,6 +64,7 @@ type recordChange struct {
 	record       []byte
 	processID    uint64
 	removedState *causal.State
+	eviction     *eviction
 
 	dead deadChange // the effect on cached dead spans
 }

@@ -221,3 +221,25 @@ func TestUndoFailsAfterSkippingOrdinaryItem(t *testing.T) {
 		k.undo(r, "")
 	})
 }
+
+// An item remembers at most 1,024 request IDs, so its last state of the second has no trace of the transaction.
+func TestUndoFindsTransactionBehindManyWrites(t *testing.T) {
+	withBank(t, func(k *bank) {
+		k.transfer('a', 'd', 50)
+		time.Sleep(100 * time.Millisecond)
+		var writers sync.WaitGroup
+		for range 50 {
+			writers.Go(func() {
+				for range 25 {
+					k.deposit('d', 1)
+				}
+			})
+		}
+		writers.Wait()
+		if elapsed := time.Since(k.from); elapsed >= time.Second {
+			k.t.Fatalf("the writes took %v, so the test proves nothing", elapsed)
+		}
+		k.undo(client.UndoRequest{To: sleepUntilNextSecond(), Apply: true}, `in bucket "other"`)
+		k.wantBalances("[50] [100] [100]")
+	})
+}

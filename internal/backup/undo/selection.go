@@ -24,8 +24,8 @@ import (
 // A transaction's record cannot tell, because it drops its list of items when the last one is unlocked, and
 // the log keeps only the last state of each second. The items can: each has the attempt ID in its lock, as
 // the request ID of its version, or among the request IDs that the version replaced. The check therefore
-// reads the window's log of every linearizable bucket, and joins the writes by attempt ID. It misses a write
-// only if the item has evicted the ID within the same second, which takes over a thousand more writes.
+// reads the window's log of every linearizable bucket, and joins the writes by attempt ID. If an item evicts the
+// ID within the same second, the log also has its last state before the eviction.
 
 // attemptFact is what the archive shows about a transaction attempt.
 type attemptFact byte
