@@ -41,6 +41,8 @@ type changeWaiter struct {
 	proposedBallot     causal.Ballot
 	// isRetracting reports that the current attempt leaves the write out, for a later round; see mustRetract.
 	isRetracting bool
+	// wasRetracted reports that numProposals omits a proposal that can no longer be chosen.
+	wasRetracted bool
 }
 
 // changeQueues holds a queue for each item with changes in flight on this node. One goroutine

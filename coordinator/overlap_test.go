@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -117,6 +118,39 @@ func TestTwicePreemptedAddKnowsItsSum(t *testing.T) {
 		}
 		if stored := linearizableValue(t, nodes[2], item); stored != "111" {
 			t.Errorf("the number is %s, want 111", stored)
+		}
+	})
+}
+
+// The backup log has the preempted proposal of an addition, so the item must record that the addition was rejected.
+func TestRejectionAfterRetractionIsRecorded(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
+		c := newFakeCluster(t, 3)
+		item, nodes := c.itemAndNodes("k", 3)
+		req := changeRequest(item, 1, Change{IsIncrement: true, Delta: -1, If: Condition{Kind: IfAtLeast}})
+		got := changeWithDelayedProposal(t, nodes, req, func(n *fakeNode) {
+			mustChange(t, n, changeRequest(item, 2, Change{IsIncrement: true, Delta: -10}))
+		})
+		status := got.State.LookupRequest(req.Write.RequestID, got.AsOf, true)
+		if got.RefusalReason != ConditionFalse || status != causal.RequestRejected {
+			t.Errorf("the refusal is %d and the request's status is %d, want a recorded rejection", got.RefusalReason, status)
+		}
+	})
+}
+
+// An item that evicts a retry's ID at once cannot tell a restore that the first attempt was rejected.
+func TestRejectionThatIsEvictedAtOnceIsUnknown(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
+		c := newFakeCluster(t, 3)
+		item, nodes := c.itemAndNodes("k", 3)
+		retry := changeRequest(item, 1, Change{If: Condition{Kind: IfAbsent}})
+		retry.IsRetry = true
+		for range 257 {
+			time.Sleep(5 * time.Millisecond)
+			mustChange(t, nodes[0], changeRequest(item, 2, Change{IsIncrement: true, Delta: 1}))
+		}
+		if got, err := nodes[0].coord.Change(t.Context(), retry); !errors.Is(err, ErrRequestIDExpired) {
+			t.Errorf("the retry returned the refusal %d and the error %v, want ErrRequestIDExpired", got.RefusalReason, err)
 		}
 	})
 }

@@ -37,6 +37,9 @@ func (r *paxosRound) evaluateBatch(base causal.State, _, _ bool) (register.Decis
 			w.req.stream = r.c.streamOf(w.req.Item)
 		}
 		w.evaluation = w.req.evaluate(state, w.dot, w.req.IsRetry || w.numProposals > 0)
+		if w.wasRetracted && w.decision == register.Refuse { // record the rejection; see wasProposed
+			w.evaluation = w.req.evaluate(state, w.dot, true)
+		}
 		if w.isRetracting = w.mustRetract(); w.isRetracting {
 			// The zero ID records nothing, but even an item without a version gets a state that can be accepted.
 			w.evaluation = evaluation{
@@ -59,7 +62,20 @@ func (r *paxosRound) evaluateBatch(base causal.State, _, _ bool) (register.Decis
 			batchDecision = w.decision
 		}
 	}
+	for _, w := range r.waiters {
+		w.requestIDExpired = w.requestIDExpired || w.losesRejectionIn(state)
+	}
 	return batchDecision, state
+}
+
+// wasProposed reports whether this node has ever proposed w. The backup log then has that proposal, and a restore
+// omits it only if a later state records its rejection. Any other failure of w must have an unknown outcome.
+func (w *changeWaiter) wasProposed() bool { return w.numProposals > 0 || w.wasRetracted }
+
+// losesRejectionIn reports whether the state to propose has already evicted a rejection that a restore may need.
+func (w *changeWaiter) losesRejectionIn(state causal.State) bool {
+	return w.decision == register.RecordRefusal && !w.isRetracting && w.req.TxnStep.Kind == NoTransactionStep &&
+		(w.req.IsRetry || w.wasProposed()) && state.LookupRequest(w.req.Write.RequestID, w.dot.HLC, true) == causal.RequestEvicted
 }
 
 // mustRetract reports whether w, which was just evaluated, must not be proposed again yet.
@@ -120,11 +136,11 @@ func (r *paxosRound) completeWaiters(step register.Step[causal.State]) {
 		}
 		switch {
 		case w.isRetracting:
-			w.numProposals = 0
+			w.numProposals, w.wasRetracted = 0, w.wasProposed()
 			r.c.enqueueChange(w, nil)
 		case w.err == nil && w.reason == LockedByOtherTxn && w.req.TxnStep.Kind == NoTransactionStep:
 			var unknown error
-			if w.numProposals > 0 {
+			if w.wasProposed() {
 				unknown = r.errorFor(w, ErrTransactionConflict)
 			}
 			r.c.spawn(func() { r.c.requeueAfterUnlock(w, unknown) })
@@ -135,7 +151,7 @@ func (r *paxosRound) completeWaiters(step register.Step[causal.State]) {
 			result := w.result()
 			result.Trace = r.recorder.trace(w.ctx, r.c, r.pl, agreed, w.req.Explain)
 			w.done(result, nil)
-		case w.numProposals > 0: // an earlier proposal may still take effect
+		case w.wasProposed(): // an earlier proposal may still take effect
 			w.done(ChangeResult{}, r.errorFor(w, w.err))
 		default:
 			w.done(ChangeResult{}, w.err)
@@ -233,15 +249,15 @@ func (r *paxosRound) failIfMajorityCannotAccept(err error, deadline time.Time) b
 // errorFor returns the error for a change that failed with cause. The outcome is unknown if the
 // change was ever proposed.
 func (r *paxosRound) errorFor(w *changeWaiter, cause error) error {
-	if w.numProposals == 0 && (errors.Is(cause, ErrClosed) || errors.Is(cause, ErrNotCoordinator)) {
+	if !w.wasProposed() && (errors.Is(cause, ErrClosed) || errors.Is(cause, ErrNotCoordinator)) {
 		return cause
 	}
-	if unable, isUnable := errors.AsType[*CannotAcceptProposalError](cause); isUnable && w.numProposals == 0 {
+	if unable, isUnable := errors.AsType[*CannotAcceptProposalError](cause); isUnable && !w.wasProposed() {
 		return unable.Err
 	}
 	failed := &QuorumError{Op: "change", Kind: ErrTooFewLiveReplicas, Count: r.quorumCountForError(),
 		Causes: slices.Clone(r.nodeFailures), Err: cause}
-	if w.numProposals > 0 {
+	if w.wasProposed() {
 		failed.Kind = ErrOutcomeUnknown
 	}
 	return failed
