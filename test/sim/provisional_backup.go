@@ -141,7 +141,7 @@ func (r *run) checkProvisionalBalances(at time.Time) error {
 		if err != nil {
 			return err
 		}
-		if slices.Contains(restored.GetRestoreMissing(), restore.PartialTransactionNotice) {
+		if slices.Contains(restored.GetRestoreMissing(), restore.LaterStateNotice) {
 			r.coverage.Excuse(restoreChecker, "partial transaction reported", 1)
 			return nil
 		}

@@ -31,7 +31,7 @@ func (r *run) restoreTransactions() {
 			r.addViolation("restore bucket %s at %v: %v", name, at, err)
 			return
 		}
-		hasLaterState = hasLaterState || slices.Contains(restored.GetRestoreMissing(), restore.PartialTransactionNotice)
+		hasLaterState = hasLaterState || slices.Contains(restored.GetRestoreMissing(), restore.LaterStateNotice)
 	}
 	stats := &r.result.Stats.Transactions
 	switch accounts, total, err := r.transactions.RestoredBalances(context.Background(), "restored-"); {

@@ -160,8 +160,8 @@ func (s *Source) sortItems(ctx context.Context, opts ScanOptions, dir string) (*
 	if err != nil {
 		return nil, err
 	}
-	if slices.Contains(items.Notices, restore.PartialTransactionNotice) && !s.Plan.Restore.GetAllowPartial() {
-		return nil, errors.Join(items.Close(), fmt.Errorf("%w of an item at %s, so a transaction may be exported in part; "+
+	if slices.Contains(items.Notices, restore.LaterStateNotice) && !s.Plan.Restore.GetAllowPartial() {
+		return nil, errors.Join(items.Close(), fmt.Errorf("%w of an item at %s, so the export may include a later write; "+
 			"choose another second, or add --allow-partial", ErrInexact, archive.FormatBoundary(s.Plan.At)))
 	}
 	s.Plan.AddFindings(items)

@@ -63,9 +63,8 @@ type ConsistentCut struct {
 	allowGaps       bool       // tolerate missing and damaged objects; see PlanPartialCut
 	logOnly         bool       // the cut reads no full backups; see PlanChangesFromLog
 	damagedObjects  damageList // damaged objects that ForEachItem has found
-	// hasLaterTransaction is set by ForEachItem if an item may include a transaction's write from
-	// after the snapshot time. See MayHaveLaterTransaction.
-	hasLaterTransaction bool
+	// hasLaterState is set by ForEachItem. See MayHaveLaterState.
+	hasLaterState bool
 }
 
 // PlanCut plans the restore of a bucket to the time at, which must be a segment boundary (the end
@@ -106,10 +105,10 @@ func (c *ConsistentCut) ForBucket(ctx context.Context, b Bucket) (*ConsistentCut
 	return c.history.planCut(ctx, b, c.at, c.logStart, c.allowGaps)
 }
 
-// MayHaveLaterTransaction reports whether the items from ForEachItem may include a transaction's
-// write from after the snapshot time. This can happen when ForEachItem replaces a rejected Paxos
-// proposal by a later state of the item (see rejectionFilter.emitReplacements).
-func (c *ConsistentCut) MayHaveLaterTransaction() bool { return c.hasLaterTransaction }
+// MayHaveLaterState reports whether the items from ForEachItem may include a write from after the
+// snapshot time. This can happen when ForEachItem replaces a rejected Paxos proposal by a later state
+// of the item (see rejectionFilter.emitReplacements).
+func (c *ConsistentCut) MayHaveLaterState() bool { return c.hasLaterState }
 
 // ForEachItem calls visit concurrently with the key (see archive.Item) and state of each archived
 // item. A key can occur several times, for example in a full backup and in the log, so the caller
@@ -137,7 +136,7 @@ func (c *ConsistentCut) ForEachItemInLeaves(
 	if err := c.read(ctx, selected, r.filter(true, visit), r.filter(false, visit)); err != nil {
 		return err
 	}
-	c.hasLaterTransaction = r.mayEmitLaterTransaction(c.at)
+	c.hasLaterState = r.mayEmitLaterState(c.at)
 	return r.emitReplacements(visit)
 }
 

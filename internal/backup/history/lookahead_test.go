@@ -69,3 +69,31 @@ func TestLookaheadGaps(t *testing.T) {
 		}
 	}
 }
+
+// Without the log after its time, a cut cannot tell whether a write was rejected, unless it has a commit record.
+func TestCutWithoutLookaheadIsInexact(t *testing.T) {
+	for name, c := range map[string]struct {
+		coverage          archive.Spans
+		isChosen, inexact bool
+	}{
+		"complete":        {coverage: archive.AllTime},
+		"end of a copy":   {coverage: archive.Spans{{End: boundaryAt(20)}}},
+		"pruned":          {coverage: archive.Spans{{End: boundaryAt(7)}, {From: boundaryAt(90), End: causal.MaxHLC}}, inexact: true},
+		"pruned, decided": {coverage: archive.Spans{{End: boundaryAt(7)}, {From: boundaryAt(90), End: causal.MaxHLC}}, isChosen: true},
+	} {
+		w := &archiveWriter{t: t, backend: memarchive.New(), node: 1, process: 1}
+		dot := causal.Dot{Actor: 1, HLC: withinSecond(4)}
+		w.writeStateToLog(t, causal.ApplyRegisterWrite(causal.State{}, dot, causal.Write{RequestID: requestIDAt(t, dot.HLC)}, 0).
+			WithBallot(causal.Ballot{Number: uint64(dot.HLC), Actor: 1}))
+		if c.isChosen {
+			w.writeStateToSegment(t, causal.State{Floor: dot.HLC}, boundaryAt(5))
+		}
+		h := mustReadHistory(t, w.backend)
+		h.completeLogSpans = c.coverage
+		cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), Linearizable: true}, boundaryAt(7), boundaryAt(0))
+		must(t, err)
+		if inexact, err := cut.IsInexact(t.Context()); err != nil || inexact != c.inexact {
+			t.Errorf("%s: IsInexact() = %t, %v; want %t", name, inexact, err, c.inexact)
+		}
+	}
+}

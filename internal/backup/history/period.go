@@ -183,7 +183,7 @@ func (h *History) isSettled() bool {
 	if !slices.ContainsFunc(h.listing.unlisted, func(u unlistedRange) bool { return u.earliest > h.period.End }) {
 		return true
 	}
-	end := rejectionLookaheadEnd(h.period.End)
+	end := LookaheadEnd(h.period.End)
 	for i := range h.nodeLogs {
 		l := &h.nodeLogs[i]
 		if l.end() <= h.sampledFrom {

@@ -22,7 +22,7 @@ func (c *modelCluster) describeCut(cut *ConsistentCut, err error) string {
 	lines := []string{fmt.Sprint("planned: ", cut.MissingParts(), cut.ProvisionalWarnings(), h.LookaheadGaps(cut.at),
 		cut.minBackupWatermark, cut.backups.damageErrs)}
 	for _, n := range h.logs {
-		if n.From < rejectionLookaheadEnd(cut.at) && n.End > cut.lookbackStart() {
+		if n.From < LookaheadEnd(cut.at) && n.End > cut.lookbackStart() {
 			lines = append(lines, n.String())
 			if o := c.objects[n.String()]; !o.isDamaged {
 				h.ObserveHeader(n, *o.log)

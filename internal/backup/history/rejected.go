@@ -53,8 +53,8 @@ type itemRejections struct {
 	inFullBackup bool
 }
 
-// rejectionLookaheadEnd returns the time up to which a restore to at searches the log for rejected writes.
-func rejectionLookaheadEnd(at causal.HLC) causal.HLC {
+// LookaheadEnd returns the time up to which a restore to at searches the log for rejected writes.
+func LookaheadEnd(at causal.HLC) causal.HLC {
 	return archive.BoundaryBefore(at.Next().Time().Add(rejectionLookahead))
 }
 
@@ -62,7 +62,7 @@ func rejectionLookaheadEnd(at causal.HLC) causal.HLC {
 // that part of the log to learn which earlier linearizable writes were rejected. The result omits
 // parts that were pruned.
 func (h *History) LookaheadGaps(at causal.HLC) []Gap {
-	retained := h.completeLogSpans.Intersect(archive.Spans{{From: at, End: rejectionLookaheadEnd(at)}})
+	retained := h.completeLogSpans.Intersect(archive.Spans{{From: at, End: LookaheadEnd(at)}})
 	return slices.DeleteFunc(h.Gaps(), func(g Gap) bool { return g.IsMetadata || !retained.Overlaps(g.Span) })
 }
 
@@ -71,7 +71,7 @@ func (h *History) LookaheadGaps(at causal.HLC) []Gap {
 // damaged merged log object by the log objects that were merged into it.
 func (c *ConsistentCut) findRejections(ctx context.Context) (*rejectionFilter, error) {
 	r := &rejectionFilter{items: make(map[string]*itemRejections)}
-	horizon := rejectionLookaheadEnd(c.at)
+	horizon := LookaheadEnd(c.at)
 	add := func(_, _ int, key []byte, s causal.State) error {
 		r.add(key, s, c.at)
 		return nil
@@ -87,9 +87,22 @@ func (c *ConsistentCut) findRejections(ctx context.Context) (*rejectionFilter, e
 	return r, c.readObjects(ctx, reads)
 }
 
-// FindLaterTransaction returns what MayHaveLaterTransaction would report after a read of all items. It usually
-// reads only the log of the minutes around the cut's time.
-func (c *ConsistentCut) FindLaterTransaction(ctx context.Context) (bool, error) {
+// LacksLookahead reports whether the archive has lost or pruned a part of the log in which the cut would look for
+// rejected writes. The end of the archive does not count, because a write that is undecided there has an unknown outcome.
+func (c *ConsistentCut) LacksLookahead() bool {
+	h, lookahead := c.history, archive.Span{From: c.at, End: LookaheadEnd(c.at)}
+	isPruned := lookahead.End < h.completeLogSpans.End() && !h.completeLogSpans.Contains(lookahead)
+	return c.bucket.Linearizable && (isPruned || len(h.LookaheadGaps(c.at)) > 0)
+}
+
+// IsInexact reports whether the cut of a linearizable bucket may include a rejected write, or a state from after its
+// time. It usually reads only the log of the minutes around that time.
+func (c *ConsistentCut) IsInexact(ctx context.Context) (bool, error) {
+	if c.LacksLookahead() {
+		if found, err := c.hasUndecidedProposal(ctx); found || err != nil {
+			return found, err
+		}
+	}
 	leaves, err := c.leavesWithRejectedProposals(ctx)
 	if err != nil || len(leaves) == 0 {
 		return false, err
@@ -97,36 +110,68 @@ func (c *ConsistentCut) FindLaterTransaction(ctx context.Context) (bool, error) 
 	c, err = c.ReadWithFallback(ctx, func(c *ConsistentCut) error {
 		return c.ForEachItemInLeaves(ctx, func(leaf int) bool { return leaves[leaf] }, discardState)
 	})
-	return err == nil && c.hasLaterTransaction, err
+	return err == nil && c.hasLaterState, err
 }
 
-// leavesWithRejectedProposals returns the leaves of the items whose newest state in the cut is a proposal that
-// was rejected only after another write. Such a proposal is at most rejectionLookahead older than the cut.
-func (c *ConsistentCut) leavesWithRejectedProposals(ctx context.Context) (map[int]bool, error) {
-	r, err := c.findRejections(ctx)
-	if err != nil || len(r.items) == 0 {
-		return nil, err
-	}
-	from, record := archive.BoundaryBefore(c.at.Next().Time().Add(-rejectionLookahead)), r.filter(false, discardState)
+// readRejectablePeriod calls visit concurrently with the log's states that can still be rejected after the cut's time.
+// Such a proposal is at most rejectionLookahead older than the cut.
+func (c *ConsistentCut) readRejectablePeriod(ctx context.Context, visit func(key []byte, s causal.State) error) error {
+	from := archive.BoundaryBefore(c.at.Next().Time().Add(-rejectionLookahead))
 	var reads []*objectRead
 	for _, n := range c.history.logs {
 		if n.End > from && n.From < c.at {
 			read := c.logRead(n, from, c.at, func(_, _ int, key []byte, s causal.State) error {
-				if len(s.Versions) == 0 || max(s.Versions[0].Dot.HLC, s.Transaction().Changed) > c.at {
+				if s.MaxHLC() > c.at {
 					return nil
 				}
-				return record(key, s)
+				return visit(key, s)
 			})
 			read.mayBeMissing, read.mayBeDamaged = true, true // the read of the cut reports what it needs
 			reads = append(reads, read)
 		}
 	}
-	if err := c.readObjects(ctx, reads); err != nil {
+	return c.readObjects(ctx, reads)
+}
+
+// hasUndecidedProposal reports whether an item's newest write in the cut lacks a commit record (see
+// storage.IsCommitRecord), and is recent enough to be rejected afterward.
+func (c *ConsistentCut) hasUndecidedProposal(ctx context.Context) (bool, error) {
+	type times struct{ proposed, chosen causal.HLC }
+	var mu sync.Mutex
+	items := make(map[string]times)
+	err := c.readRejectablePeriod(ctx, func(key []byte, s causal.State) error {
+		mu.Lock()
+		defer mu.Unlock()
+		t := items[string(key)]
+		if len(s.Versions) == 0 {
+			t.chosen = max(t.chosen, s.Floor)
+		} else if v := &s.Versions[0]; !v.IsPlaceholder() && LookaheadEnd(v.Dot.HLC) > c.at {
+			t.proposed = max(t.proposed, v.Dot.HLC)
+		}
+		items[string(key)] = t
+		return nil
+	})
+	for _, t := range items {
+		if t.proposed > t.chosen {
+			return true, err
+		}
+	}
+	return false, err
+}
+
+// leavesWithRejectedProposals returns the leaves of the items whose newest state in the cut is a rejected proposal, and
+// whose replacement would be wrong.
+func (c *ConsistentCut) leavesWithRejectedProposals(ctx context.Context) (map[int]bool, error) {
+	r, err := c.findRejections(ctx)
+	if err != nil || len(r.items) == 0 {
+		return nil, err
+	}
+	if err := c.readRejectablePeriod(ctx, r.filter(false, discardState)); err != nil {
 		return nil, err
 	}
 	leaves := make(map[int]bool)
 	for key, item := range r.items {
-		if item.isNewestRejected() && item.firstRejectingState.Versions[0].Dot.HLC > c.at {
+		if item.isNewestRejected() && item.mayHaveChangedAfter(c.at) {
 			leaves[int(binary.BigEndian.Uint16([]byte(key)))] = true
 		}
 	}
@@ -179,13 +224,11 @@ func (r *rejectionFilter) filter(
 }
 
 // recordAndCheckRejected reports whether s contains a rejected write, and accordingly merges s into
-// item.newestRejectedState or item.newestUnrejectedState. One proposal can apply several writes, so it also
-// checks the request IDs in the version's causal history.
+// item.newestRejectedState or item.newestUnrejectedState.
 func (r *rejectionFilter) recordAndCheckRejected(item *itemRejections, s causal.State, inFullBackup bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	refused := func(id causal.RequestID) bool { return item.rejectionBallots[id].Compare(s.Ballot()) > 0 }
-	if v := &s.Versions[0]; !refused(v.RequestID) && !slices.ContainsFunc(v.Past.Replaced(), refused) {
+	if !item.hasRejectedWrite(s) {
 		item.newestUnrejectedState = causal.Merge(causal.Linear, item.newestUnrejectedState, s)
 		return false
 	}
@@ -196,8 +239,8 @@ func (r *rejectionFilter) recordAndCheckRejected(item *itemRejections, s causal.
 
 // emitReplacements handles items whose rejected proposal was dropped, but whose previous state is
 // missing from the snapshot. For each such item, it calls visit with the first state that records
-// the rejection. That state may be slightly newer than the restore time, but omitting it would lose
-// an acknowledged write.
+// the rejection. Omitting that state would lose an acknowledged write, but it may be newer than the
+// restore time, which is then inexact.
 func (r *rejectionFilter) emitReplacements(visit func([]byte, causal.State) error) error {
 	for key, item := range r.items {
 		if !item.lacksPredecessor() {
@@ -210,22 +253,28 @@ func (r *rejectionFilter) emitReplacements(visit func([]byte, causal.State) erro
 	return nil
 }
 
-// mayEmitLaterTransaction reports whether the snapshot may include a transaction's write from after
-// the restore time. The risk arises when emitReplacements substitutes a later state for a rejected
-// proposal. A transaction may have written the later state itself. Or the later state may have
-// overwritten writes made since the proposal, any of which could belong to a transaction.
-func (r *rejectionFilter) mayEmitLaterTransaction(at causal.HLC) bool {
+// mayEmitLaterState reports whether emitReplacements may emit a state that its item did not have at the restore time.
+func (r *rejectionFilter) mayEmitLaterState(at causal.HLC) bool {
 	for _, item := range r.items {
-		later := item.firstRejectingState
-		if !item.lacksPredecessor() || later.Versions[0].Dot.HLC <= at {
-			continue
-		}
-		isNew := func(id causal.RequestID) bool { return !item.newestRejectedState.Versions[0].Past.HasRequestID(id) }
-		if later.Transaction().Written || slices.ContainsFunc(later.Versions[0].Past.Replaced(), isNew) {
+		if item.lacksPredecessor() && item.mayHaveChangedAfter(at) {
 			return true
 		}
 	}
 	return false
+}
+
+// mayHaveChangedAfter reports whether firstRejectingState may differ from the item's state at the given time. A rejection
+// replaces an expired value by a tombstone with the same dot, so a tombstone's age proves nothing.
+func (c *itemRejections) mayHaveChangedAfter(at causal.HLC) bool {
+	v := &c.firstRejectingState.Versions[0]
+	return !v.IsPlaceholder() && (v.Dot.HLC > at || v.Tombstone || c.hasRejectedWrite(c.firstRejectingState))
+}
+
+// hasRejectedWrite reports whether s is a proposal with a write that was rejected later. One proposal can apply several
+// writes, so it also checks the request IDs in the version's causal history.
+func (c *itemRejections) hasRejectedWrite(s causal.State) bool {
+	isRejected := func(id causal.RequestID) bool { return c.rejectionBallots[id].Compare(s.Ballot()) > 0 }
+	return isRejected(s.Versions[0].RequestID) || slices.ContainsFunc(s.Versions[0].Past.Replaced(), isRejected)
 }
 
 // isNewestRejected reports whether the item's newest state at the restore time is a rejected proposal.

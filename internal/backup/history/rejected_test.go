@@ -150,7 +150,8 @@ func TestCutOfTransactionalItem(t *testing.T) {
 	reject := func(s causal.State) causal.State {
 		return at(10, causal.RecordRejection(s, dot(10), requestIDAt(t, withinSecond(4))))
 	}
-	first := put(causal.State{}, 1)
+	first, expiring := put(causal.State{}, 1), put(causal.State{}, 1)
+	expiring.Versions[0].ExpiresAt = withinSecond(9)
 	type states = []causal.State
 	for name, c := range map[string]struct {
 		log           states
@@ -159,7 +160,10 @@ func TestCutOfTransactionalItem(t *testing.T) {
 		"an unlock shares the rejected proposal": {
 			log: states{lock(first, 2), put(transact(first, 2), 4), reject(transact(transact(first, 2), 8))}, locked: true,
 		},
-		"replaced by a plain write":     {log: states{put(first, 4), reject(put(first, 8))}},
+		"replaced by a plain write":     {log: states{put(first, 4), reject(put(first, 8))}, later: true},
+		"replaced by its predecessor":   {log: states{put(first, 4), reject(first)}},
+		"the log has the predecessor":   {log: states{first, put(first, 4), reject(put(first, 8))}},
+		"the predecessor has expired":   {log: states{put(expiring, 4), reject(expiring)}, later: true},
 		"replaced by a transaction":     {log: states{put(first, 4), reject(transact(first, 8))}, later: true},
 		"a write hides the transaction": {log: states{put(first, 4), reject(put(transact(first, 8), 9))}, later: true},
 	} {
@@ -173,8 +177,8 @@ func TestCutOfTransactionalItem(t *testing.T) {
 			cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), Linearizable: true},
 				boundaryAt(7), boundaryAt(0))
 			must(t, err)
-			if found, err := cut.FindLaterTransaction(t.Context()); err != nil || found != c.later {
-				t.Errorf("FindLaterTransaction() = %t, %v; want %t", found, err, c.later)
+			if found, err := cut.IsInexact(t.Context()); err != nil || found != c.later {
+				t.Errorf("IsInexact() = %t, %v; want %t", found, err, c.later)
 			}
 			var mu sync.Mutex
 			var item Merger
@@ -184,7 +188,7 @@ func TestCutOfTransactionalItem(t *testing.T) {
 				item.Add(causal.Linear, s)
 				return nil
 			}))
-			locked, later := item.Take().Lock() != nil, cut.MayHaveLaterTransaction()
+			locked, later := item.Take().Lock() != nil, cut.MayHaveLaterState()
 			if locked != c.locked || later != c.later {
 				t.Errorf("locked = %t, later = %t; want %t, %t", locked, later, c.locked, c.later)
 			}

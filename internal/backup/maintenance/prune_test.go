@@ -177,6 +177,23 @@ func TestPruneDeletesUnneededObjects(t *testing.T) {
 	}
 }
 
+// A restore to a point reads the following minute, to find the linearizable writes that were rejected.
+func TestPruneKeepsTheMinuteAfterARestorePoint(t *testing.T) {
+	w := newClusterSim(t, 7, 100)
+	policy := retentionPolicy{restorePointTicks: []int{30, 40, 50}}.setRules(t, w.openArchive(w.backend))
+	p, err := prune(t.Context(), w.openArchive(w.backend), 0)
+	must(t, err)
+	if len(policy.restorePointTicks) == 0 || p.RetainedFrom <= tickEnd(51) {
+		t.Fatalf("the points %v do not precede the retained period", policy.restorePointTicks)
+	}
+	for _, tick := range policy.restorePointTicks {
+		minute := archive.Span{From: tickEnd(tick), End: boundaryMinus(tickEnd(tick), -time.Minute)}
+		if !p.objectsToKeep.logSpans.Contains(minute) {
+			t.Errorf("the minute after tick %d is not kept", tick)
+		}
+	}
+}
+
 func TestPruneSparesTheLastDay(t *testing.T) {
 	w := newClusterSim(t, 7, 100)
 	for _, retention := range []time.Duration{0, -day, time.Minute} {

@@ -24,6 +24,11 @@ func (s *inventory) findRequiredObjects(
 	usesByBucket := make(map[history.Bucket][]restoreStartingPoint)
 	n := &requiredObjects{fullBackups: make([]bool, len(s.fullBackups))}
 	log := slices.Clone(times)
+	for i, span := range log {
+		if span.End != causal.MaxHLC { // the following minute shows which linearizable writes were rejected
+			log[i].End = history.LookaheadEnd(span.End)
+		}
+	}
 	var coldTimes []archive.Span
 	complete := s.withoutProvisional(headers)
 	for _, l := range lifetimes {

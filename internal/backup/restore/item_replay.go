@@ -99,8 +99,8 @@ func (r *itemReplay) readState(ctx context.Context, span itemSpan) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, items.Close()) }()
-	if len(items.Notices) > 0 { // checking this first would double the cost of every read
-		e := exactness{history: r.history, transactional: []*peerpb.Restore{span.restore}, itemKey: span.key}
+	if len(items.Notices) > 0 || items.Cut.LacksLookahead() { // checking this first would double the cost of every read
+		e := exactness{history: r.history, linearizable: []*peerpb.Restore{span.restore}, itemKey: span.key}
 		if err := r.refuseIfInexact(ctx, e, span.last); err != nil {
 			return err
 		}

@@ -48,8 +48,8 @@ func isLastSecondBeforeLoss(at causal.HLC, losses []*pb.AcceptedLoss) bool {
 // exactness decides for which times an archive has the exact state of some buckets.
 type exactness struct {
 	history *history.History
-	// transactional holds the planned restores of the buckets that transactions may have written.
-	transactional []*peerpb.Restore
+	// linearizable holds the planned restores of linearizable buckets.
+	linearizable []*peerpb.Restore
 	// itemKey, if set, limits those restores to one item.
 	itemKey string
 }
@@ -58,25 +58,25 @@ type exactness struct {
 func exactnessOf(h *history.History, plans ...*Plan) exactness {
 	e := exactness{history: h}
 	for _, p := range plans {
-		if p.mayHaveTransactions && !p.Restore.GetAllowPartial() {
-			e.transactional = append(e.transactional, p.Restore)
+		if p.Bucket.GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_LINEAR && !p.Restore.GetAllowPartial() {
+			e.linearizable = append(e.linearizable, p.Restore)
 		}
 	}
 	return e
 }
 
-// isInexactAt is like history.History.IsInexactAt. A time is also inexact if a restore to it may include part of a
-// later transaction. The nodes would find that only after the restore has created its bucket.
+// isInexactAt is like history.History.IsInexactAt. A time is also inexact if a restore to it may include a rejected
+// or a later write. The nodes would find that only after the restore has created its bucket.
 func (e exactness) isInexactAt(ctx context.Context, at causal.HLC) (until causal.HLC, inexact bool, err error) {
 	if until, inexact, err = e.history.IsInexactAt(ctx, at); err != nil || inexact {
 		return until, inexact, err
 	}
-	for _, planned := range e.transactional {
+	for _, planned := range e.linearizable {
 		r := proto.CloneOf(planned)
 		r.AtHlc = uint64(at)
 		cut, err := planItemCut(ctx, e.history, r, true, e.itemKey)
 		if err == nil {
-			inexact, err = cut.FindLaterTransaction(ctx)
+			inexact, err = cut.IsInexact(ctx)
 		}
 		if inexact {
 			return nextBoundary(at), true, nil

@@ -29,13 +29,18 @@ type SortOptions struct {
 	Select func(k *storage.Key) (keep bool, err error)
 }
 
+// LaterStateNotice warns that a restore may include a write from after its time. It is listed with the restore's
+// missing archive parts, although the archive is not damaged. The CLI recognizes it by its text.
+const LaterStateNotice = "the archive has only a later state of an item, so the restore may include a later write, " +
+	"or part of a later transaction; restore to another second"
+
 // SortedItems holds the items of a Snapshot in temporary files.
 type SortedItems struct {
 	// Snapshot has the cut that was read. It differs from the planned one if objects were damaged.
 	Snapshot
 	// MissingParts describes what the archive lacks. It is empty unless the cut tolerates gaps.
 	MissingParts []string
-	// Notices holds PartialTransactionNotice if it applies.
+	// Notices holds LaterStateNotice if it applies.
 	Notices []string
 
 	sorter *extsort.Sorter
@@ -55,11 +60,11 @@ func (s Snapshot) SortItems(ctx context.Context, opts SortOptions) (*SortedItems
 		items.Cut = cut
 		return items.read(ctx, opts)
 	})
-	if err == nil {
-		items.Notices, err = partialTransactionNotices(ctx, items.Cut)
-	}
 	if err != nil {
 		return nil, errors.Join(err, items.Close())
+	}
+	if items.Cut.MayHaveLaterState() {
+		items.Notices = []string{LaterStateNotice}
 	}
 	return items, nil
 }

@@ -287,7 +287,7 @@ func (rs *Restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *met
 	}
 	rs.finishPass(ctx, snap, b, pass, slices.Concat(items.Notices, items.MissingParts))
 	if len(items.Notices) > 0 {
-		rs.opts.Log.Warn(PartialTransactionNotice, "bucket", b.Name)
+		rs.opts.Log.Warn(LaterStateNotice, "bucket", b.Name)
 	}
 	if len(items.MissingParts) > 0 {
 		rs.opts.Log.Warn("the bucket was restored from an incomplete archive", "bucket", b.Name, "missing", items.MissingParts)

@@ -62,7 +62,7 @@ func (p *epochProgress) addShares(missing []string, readers ...ring.NodeID) {
 	for _, part := range missing {
 		switch {
 		case slices.Contains(p.missingParts, part):
-		case part == PartialTransactionNotice: // comes first, because long lists are truncated
+		case part == LaterStateNotice: // comes first, because long lists are truncated
 			p.missingParts = append([]string{part}, p.missingParts...)
 		case len(p.missingParts) <= maxMissingParts:
 			p.missingParts = append(p.missingParts, part)

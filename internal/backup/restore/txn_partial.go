@@ -12,12 +12,6 @@ import (
 	"github.com/starling-db/starling/storage/extsort"
 )
 
-// PartialTransactionNotice warns that a restore may include part of a later transaction. It is listed with
-// the restore's missing archive parts, although the archive is not damaged. The CLI recognizes it
-// by its text, which must therefore not change.
-const PartialTransactionNotice = "a transaction may be restored in part, because the archive has only a later state " +
-	"of an item; restore to another second"
-
 // applyCommittedLocks completes the transactions that had committed, but still held locks, at the
 // restore time. The items sorter holds the bucket's archived item states, and the function adds the
 // transactions' writes to that sorter. If the restore tolerates an incomplete archive, the result
@@ -41,18 +35,6 @@ func applyCommittedLocks(
 		missing = append(missing, "transactions may be restored in part, because their records are incomplete: "+gap)
 	}
 	return missing, err
-}
-
-// partialTransactionNotices returns PartialTransactionNotice if the restored items may include part of a
-// transaction from after the restore time. It must be called after cut.ForEachItem.
-func partialTransactionNotices(ctx context.Context, cut *history.ConsistentCut) ([]string, error) {
-	if !cut.MayHaveLaterTransaction() {
-		return nil, nil
-	}
-	if _, found, err := findTxnRecordBucket(ctx, cut); !found {
-		return nil, err
-	}
-	return []string{PartialTransactionNotice}, nil
 }
 
 // mayHaveTransactions reports whether b is linearizable, and its cluster had used transactions by the given time.

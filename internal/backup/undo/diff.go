@@ -5,11 +5,13 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash/maphash"
 	"slices"
 	"sync/atomic"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/storage"
@@ -40,6 +42,9 @@ const (
 	// sourceReverted marks a linearizable item that an undo wrote after the window. The payload is the
 	// valueDigest of that write.
 	sourceReverted
+	// sourceLocked marks an item that a transaction locked for a write, and committed in the window. A hot item may
+	// show that transaction's ID nowhere else. It has no payload.
+	sourceLocked
 	numSources
 )
 
@@ -173,7 +178,8 @@ func (c *historyCollector) forEachHistory(ctx context.Context, visit func(key []
 	return c.sorter.ForEachSorted(ctx, add, func(key []byte) error {
 		it := &itemHistory{
 			stateAtStart: parts[sourceAtStart].Take(), stateAtEnd: parts[sourceAtEnd].Take(),
-			writtenInWindow: found[sourceInWindow] || found[sourceTransaction], transactional: found[sourceTransaction],
+			writtenInWindow: found[sourceInWindow] || found[sourceTransaction],
+			transactional:   found[sourceTransaction] || found[sourceLocked],
 		}
 		it.writtenAfterWindow = found[sourceAfterWindow] && !c.rules.committedInWindow(it, later)
 		it.revertedTo, reverts = reverts, nil
@@ -208,8 +214,9 @@ func (c *historyCollector) readCut(
 			return visit(key, item, s)
 		})
 	})
-	if err == nil && (from == sourceAtStart || from == sourceAtEnd) {
-		return c.checkNoPartialTransactions(cut)
+	if err == nil && (from == sourceAtStart || from == sourceAtEnd) && cut.MayHaveLaterState() {
+		return fmt.Errorf("the archive has no exact state for %s, only a later state of an item; choose another second",
+			archive.FormatBoundary(cut.At()))
 	}
 	return err
 }
@@ -231,6 +238,11 @@ func (c *historyCollector) readArchive(ctx context.Context) error {
 				return nil
 			}
 			c.writtenKeys.add(key)
+			if restore.HasPendingWrite(s) && c.committedAttempts != nil && c.committedAttempts.mayContain(s.Lock().Attempt[:]) {
+				if err := c.sorter.Add(key, c.recordHeader(sourceLocked)); err != nil {
+					return err
+				}
+			}
 			return c.addIfWrittenInWindow(key, s)
 		})
 	if err != nil || !c.writtenKeys.nonEmpty.Load() {

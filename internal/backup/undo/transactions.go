@@ -4,11 +4,9 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/ring"
@@ -58,17 +56,6 @@ func (c *historyCollector) markPossiblyWritten(partition, sort []byte) {
 		token := uint64(ring.TokenOf(c.Bucket.ID, partition))
 		c.writtenKeys.add(storage.AppendRangeKey(nil, storage.Key{Token: token, Partition: partition, Sort: sort}))
 	}
-}
-
-// checkNoPartialTransactions guards against reverting only part of a transaction. It returns an
-// error if the archived snapshot may include some writes of a transaction from after the snapshot
-// time. Call it only after cut.ForEachItem, which detects that case.
-func (c *historyCollector) checkNoPartialTransactions(cut *history.ConsistentCut) error {
-	if c.Window.TxnRecords == nil || !cut.MayHaveLaterTransaction() {
-		return nil
-	}
-	return fmt.Errorf("a transaction could be reverted in part, because for %s the archive has only "+
-		"a later state of an item; choose another second", archive.FormatBoundary(cut.At()))
 }
 
 // mayIncludeTransaction reports whether a transaction wrote s, or whether s may have replaced the

@@ -144,7 +144,7 @@ func restoreBucket(ctx context.Context, env *cmdenv.Env, c *client.Client, r cli
 		printSpaceNeeded(env, *plan)
 		env.FlushNotef("This was a dry run. To restore the bucket, run:%s", suggestRestore(env, r, plan))
 	}
-	return checkWholeTransactions(acceptsInexact(r.At, r.AllowInexact, r.AllowPartial), *plan)
+	return checkNoLaterStates(acceptsInexact(r.At, r.AllowInexact, r.AllowPartial), *plan)
 }
 
 // suggestRestore returns the command that applies a previewed restore. It has the planned time, because

@@ -78,7 +78,7 @@ func restoreAll(
 	if err := enableBackupsOrWarn(ctx, env, c, enableBackups); err != nil {
 		return err
 	}
-	return checkWholeTransactions(acceptsInexact(r.At, r.AllowInexact, r.AllowPartial), plan.Buckets...)
+	return checkNoLaterStates(acceptsInexact(r.At, r.AllowInexact, r.AllowPartial), plan.Buckets...)
 }
 
 func isInexact(r client.Restoration) bool { return !r.Exact.IsZero() }

@@ -57,11 +57,11 @@ func awaitRestoreAndReportMissing(
 // adds them to plan. It skips the problems that plan.Missing already lists.
 func reportNewArchiveProblems(env *cmdenv.Env, plan *client.Restoration, found []string) {
 	name := humanize.Printable([]byte(plan.Bucket.Name))
-	// PartialTransactionNotice warns that a transaction may be restored only in part. Nodes list it
+	// LaterStateNotice warns that the restore may include a later write. Nodes list it
 	// among the missing parts although the archive is intact, so move it to the warnings.
-	if i := slices.Index(found, restore.PartialTransactionNotice); i >= 0 {
-		env.FlushNotef("Bucket %s: %s.", name, restore.PartialTransactionNotice)
-		plan.Warnings, found = append(plan.Warnings, restore.PartialTransactionNotice), slices.Delete(found, i, i+1)
+	if i := slices.Index(found, restore.LaterStateNotice); i >= 0 {
+		env.FlushNotef("Bucket %s: %s.", name, restore.LaterStateNotice)
+		plan.Warnings, found = append(plan.Warnings, restore.LaterStateNotice), slices.Delete(found, i, i+1)
 	}
 	found = slices.DeleteFunc(found, func(text string) bool { return slices.Contains(plan.Missing, text) })
 	warnAboutMissingParts(env, name, found)
@@ -73,12 +73,12 @@ func acceptsInexact(at time.Time, allowInexact, allowPartial bool) bool {
 	return at.IsZero() || allowInexact || allowPartial
 }
 
-// checkWholeTransactions returns an error if a finished restore may contain part of a transaction, unless
+// checkNoLaterStates returns an error if a finished restore may contain a later write, unless
 // that is accepted. The plan refuses such a time, but not if the evidence reached the archive after it.
-func checkWholeTransactions(accepted bool, restored ...client.Restoration) error {
+func checkNoLaterStates(accepted bool, restored ...client.Restoration) error {
 	for _, r := range restored {
-		if !accepted && slices.Contains(r.Warnings, restore.PartialTransactionNotice) {
-			return cmdenv.WithExitCode(fmt.Errorf("bucket %s may contain part of a later transaction; "+
+		if !accepted && slices.Contains(r.Warnings, restore.LaterStateNotice) {
+			return cmdenv.WithExitCode(fmt.Errorf("bucket %s may contain a write from after the restore time; "+
 				"drop it and restore to another second, or keep it and check its data",
 				humanize.Printable([]byte(r.Bucket.Name))), cmdenv.ExitNotFound)
 		}

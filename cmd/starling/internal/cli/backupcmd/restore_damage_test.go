@@ -14,13 +14,13 @@ import (
 )
 
 func TestLaterStateNoticeIsOnlyAWarning(t *testing.T) {
-	notice := []string{restore.PartialTransactionNotice}
+	notice := []string{restore.LaterStateNotice}
 	for _, missing := range [][]string{nil, {"a log segment is missing"}} {
 		var out strings.Builder
 		var plan client.Restoration
 		env := &cmdenv.Env{Streams: cmdenv.Streams{Err: &out}, Stdout: bufio.NewWriter(io.Discard)}
 		reportNewArchiveProblems(env, &plan, slices.Concat(notice, missing))
-		if got := out.String(); strings.Count(got, restore.PartialTransactionNotice) != 1 ||
+		if got := out.String(); strings.Count(got, restore.LaterStateNotice) != 1 ||
 			strings.Contains(got, "the archive is incomplete") != (missing != nil) {
 			t.Errorf("with the missing parts %q, the output is %q", missing, got)
 		}
@@ -31,11 +31,11 @@ func TestLaterStateNoticeIsOnlyAWarning(t *testing.T) {
 }
 
 func TestRestoreOfPartialTransactionFailsUnlessAccepted(t *testing.T) {
-	partial := client.Restoration{Warnings: []string{restore.PartialTransactionNotice}}
-	if err := checkWholeTransactions(false, client.Restoration{}, partial); cmdenv.ExitCode(err) != cmdenv.ExitNotFound {
+	partial := client.Restoration{Warnings: []string{restore.LaterStateNotice}}
+	if err := checkNoLaterStates(false, client.Restoration{}, partial); cmdenv.ExitCode(err) != cmdenv.ExitNotFound {
 		t.Errorf("a restore with part of a transaction returned %v", err)
 	}
-	if err := errors.Join(checkWholeTransactions(true, partial), checkWholeTransactions(false, client.Restoration{})); err != nil {
+	if err := errors.Join(checkNoLaterStates(true, partial), checkNoLaterStates(false, client.Restoration{})); err != nil {
 		t.Error(err)
 	}
 }
