@@ -22,6 +22,7 @@ jobs:
       - name: Install test dependencies and allow user namespaces
         run: |
           sudo apt-get update -q
-          sudo apt-get install -q -y --no-install-recommends nginx haproxy $(cat clients/debian-packages.txt)
+          sudo apt-get install -q -y --no-install-recommends nginx haproxy \
+            $(cat {clients,examples/java,test/manual}/debian-packages.txt)
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run

@@ -75,7 +75,7 @@ func TestScriptsRunEachStepOnce(t *testing.T) {
 			"-run CI ./node", "-run CI ./test/proctest", "--duration 20s",
 			"-run CI ./test/compat", "-C ./test/sim -run CI -seeds 12 -replay", "-replay=false -seeds 3",
 			"-cpu 1 -skip ^Test.*", "-cpu 1 -run ^Test(Items",
-			"-C test/dynamodb -run", "-run CI ./test/clients", "-run ^Test(Libraries|ProductionPage)$ ./test/manual",
+			"-C test/dynamodb -run", "-run CI ./test/clients", "-run ^Test(Libraries|",
 		}},
 		{[]string{"scripts/test", "--rest"}, []string{
 			"Rest ./test/sim/planted",

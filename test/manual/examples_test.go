@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -24,39 +25,52 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// TestExamples compiles the Go examples of each page, and runs its commands and programs against a
-// new dev cluster.
+// TestExamples compiles the Go examples of each page, and runs its commands and programs. A page gets a
+// new dev cluster, unless it has an entry in situations.
 func TestExamples(t *testing.T) {
 	long.Test(t)
-	for _, dir := range []string{"docs/start", "docs/develop"} {
-		pages, err := fs.Glob(os.DirFS(root), dir+"/*.md")
-		if len(pages) == 0 {
-			t.Fatalf("no pages in %s: %v", dir, err)
+	t.Parallel()
+	for _, page := range listPages(t) {
+		examples := slices.DeleteFunc(readExamples(t, page), func(e example) bool {
+			return !slices.Equal(testsOf(page, e), []string{"TestExamples"})
+		})
+		if len(examples) == 0 {
+			continue
 		}
-		for _, page := range pages {
-			t.Run(strings.TrimSuffix(path.Base(page), ".md"), func(t *testing.T) {
-				t.Parallel()
-				examples := readExamples(t, page)
-				if err := compileFragments(t, page, examples); err != nil {
-					t.Error(err)
-				}
-				if page == tourPage {
-					runTour(t, examples)
-					return
-				}
-				s, addresses := startDevShell(t)
-				runExamples(t, s, page, examples, addresses)
-			})
-		}
+		t.Run(pageName(page), func(t *testing.T) {
+			t.Parallel()
+			if err := compileFragments(t, page, examples); err != nil {
+				t.Error(err)
+			}
+			commands := slices.DeleteFunc(examples, func(e example) bool { return e.language == "go" && !e.isProgram() })
+			switch {
+			case page == tourPage:
+				runTour(t, commands)
+			case situations[page] != nil:
+				follow(t, page, commands, situations[page])
+			case len(commands) > 0:
+				follow(t, page, commands, func(r *reader) { r.startDev() })
+			}
+		})
 	}
 }
 
-func TestMultiDatacenterGuide(t *testing.T) {
-	long.Test(t)
-	const page = "docs/operate/multi-datacenter.md"
-	s, addresses := startDevShell(t, "--datacenters", "2")
-	runExamples(t, s, page, readExamples(t, page), addresses)
+// listPages returns the README and all pages in docs.
+func listPages(t *testing.T) []string {
+	pages := []string{"README.md"}
+	err := fs.WalkDir(os.DirFS(root), "docs", func(name string, _ fs.DirEntry, err error) error {
+		if path.Ext(name) == ".md" {
+			pages = append(pages, name)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return pages
 }
+
+func pageName(page string) string { return strings.TrimSuffix(path.Base(page), ".md") }
 
 func readExamples(t *testing.T, page string) []example {
 	text, err := os.ReadFile(filepath.Join(root, page))
@@ -70,29 +84,43 @@ func readExamples(t *testing.T, page string) []example {
 	return examples
 }
 
+// startTerminal starts a shell that has the starling command, and the repository's path in $checkout.
+func startTerminal(t *testing.T, env ...string) *shell {
+	binary, err := proctest.Binary()
+	if err != nil {
+		t.Fatal(err)
+	}
+	checkout, err := filepath.Abs(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return startShell(t, append(env, "PATH="+filepath.Dir(binary)+":"+os.Getenv("PATH"), "checkout="+checkout, "TZ=UTC")...)
+}
+
 // startDevShell starts a dev cluster and a shell in which starling uses it. The replacer turns the
 // default addresses into those of the cluster.
-func startDevShell(t *testing.T, flags ...string) (*shell, *strings.Replacer) {
-	dev := proctest.StartDev(t, flags...)
-	s := startShell(t, "STARLING_ADDR="+dev.ClientAddr, "PATH="+filepath.Dir(dev.Binary)+":"+os.Getenv("PATH"),
-		"AWS_EC2_METADATA_DISABLED=true", "TZ=UTC")
+func startDevShell(t *testing.T) (*shell, *strings.Replacer) {
+	dev := proctest.StartDev(t)
+	s := startTerminal(t, "STARLING_ADDR="+dev.ClientAddr)
 	return s, strings.NewReplacer("127.0.0.1:7400", dev.ClientAddr, "127.0.0.1:7404", dev.APIAddr)
 }
 
 // runExamples runs a page's commands and programs in order, and returns their output.
 func runExamples(t *testing.T, s *shell, page string, examples []example, changes *strings.Replacer) (all string) {
 	for _, e := range examples {
+		if e.notRun || e.language != "sh" && !e.isProgram() {
+			continue
+		}
 		e.code = changes.Replace(e.code)
+		if address := outsideAddress(e.code); address != "" {
+			t.Fatalf("%s:%d: the example would reach %s; replace the address, or mark the example", page, e.line, address)
+		}
 		if e.isProgram() {
 			binary, err := compile(t, fmt.Sprintf("//line %s:%d\n%s", page, e.line, e.code))
 			if err != nil {
 				t.Fatal(err)
 			}
-			e.language = "sh"
 			e.code = "'" + binary + "'"
-		}
-		if e.language != "sh" || e.notRun {
-			continue
 		}
 		output, err := s.run(t, e)
 		if err != nil {

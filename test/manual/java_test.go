@@ -17,10 +17,34 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// TestJava runs the manual's commands for Java. While the example runs, a node freezes, and then resumes
-// with the requests that are left in its sockets.
+// TestJava runs the manual's commands for Java.
 func TestJava(t *testing.T) {
 	long.Test(t)
+	t.Parallel()
+	j := startJavaExample(t)
+	j.runRounds("on a healthy cluster", 10)
+	checkJavaRounds(t, j.rounds())
+}
+
+// TestJavaBesideFrozenNode freezes a node, which later resumes with the requests that are left in its sockets.
+func TestJavaBesideFrozenNode(t *testing.T) {
+	long.Test(t)
+	j := startJavaExample(t)
+	j.runRounds("on a healthy cluster", 10)
+	j.cluster.Suspend(0) // the first address, which gRPC's default policy would use for all calls
+	j.runRounds("beside a frozen node", 100)
+	j.cluster.Resume(0)
+	j.runRounds("after the node resumes", 50)
+	checkJavaRounds(t, j.rounds())
+}
+
+// javaExample is the running example, which sets and reads an item in each round.
+type javaExample struct {
+	cluster *proctest.Cluster
+	shell   *shell
+}
+
+func startJavaExample(t *testing.T) javaExample {
 	requireDebianPackages(t, "examples/java/debian-packages.txt")
 	blocks := slices.DeleteFunc(readExamples(t, "docs/develop/other-languages.md"), func(e example) bool {
 		return !strings.Contains(e.code, "java")
@@ -40,18 +64,16 @@ func TestJava(t *testing.T) {
 		t.Fatalf("%v\n%s", err, output)
 	}
 	s.send(strings.Replace(blocks[1].code, ":7400", ":"+port, 1))
+	return javaExample{c, s}
+}
 
-	rounds := func() [][]string { return javaRound.FindAllStringSubmatch(s.process.ReadLog(), -1) }
-	runRounds := func(when string, n int) {
-		want := len(rounds()) + n
-		c.Within(exampleTimeout, "the example continues "+when, func() bool { return len(rounds()) >= want }, s.process.ReadLog)
-	}
-	runRounds("on a healthy cluster", 10)
-	c.Suspend(0) // the first address, which gRPC's default policy would use for all calls
-	runRounds("beside a frozen node", 100)
-	c.Resume(0)
-	runRounds("after the node resumes", 50)
-	checkJavaRounds(t, rounds())
+func (j javaExample) rounds() [][]string {
+	return javaRound.FindAllStringSubmatch(j.shell.process.ReadLog(), -1)
+}
+
+func (j javaExample) runRounds(when string, n int) {
+	want := len(j.rounds()) + n
+	j.cluster.Within(exampleTimeout, "the example continues "+when, func() bool { return len(j.rounds()) >= want }, j.shell.process.ReadLog)
 }
 
 // javaRound captures the value that a round has set and the values that it has read, or its value and error.

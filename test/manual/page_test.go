@@ -19,8 +19,9 @@ type example struct {
 	code     string
 	output   string // the text block that follows, if it is to be compared
 
-	notRun       bool
-	endless      bool // runs until it is interrupted
+	notRun       bool   // by the test that runs the rest of its page
+	runBy        string // the test that runs it instead
+	endless      bool   // runs until it is interrupted
 	exitCode     int
 	declarations string // what a Go fragment assumes
 }
@@ -47,7 +48,7 @@ func parseExamples(page string) (examples []example, err error) {
 			code:     strings.ReplaceAll("\n"+m[4], "\n"+indentation, "\n")[1:],
 		}
 		switch e.language {
-		case "sh", "go", "python", "js":
+		case "sh", "go", "python", "js", "java":
 			err = e.applyMarker(marker)
 			examples = append(examples, e)
 			previousEnd = span[1]
@@ -73,6 +74,8 @@ func (e *example) applyMarker(marker string) (err error) {
 		e.endless = true
 	case strings.HasPrefix(marker, "not run: "):
 		e.notRun = true
+	case strings.HasPrefix(marker, "run by "):
+		e.notRun, e.runBy = true, strings.TrimPrefix(marker, "run by ")
 	case strings.HasPrefix(marker, "exit code "):
 		e.exitCode, err = strconv.Atoi(strings.TrimPrefix(marker, "exit code "))
 	case strings.HasPrefix(marker, "go: "):
@@ -89,12 +92,14 @@ func TestParseExamples(t *testing.T) {
 		"~sh\na\n~\n\n~text\nA\n~\n" +
 			"<!-- exit code 4 -->\n~sh\nb\n~\nProse.\n~text\nB\n~\n" +
 			"- List:\n  ~go\n  c\n  ~\n<!-- output varies -->\n~text\nC\n~\n" +
-			"<!-- not run: needs TLS -->\n~sh\nd\n~\n"))
+			"<!-- not run: needs TLS -->\n~sh\nd\n~\n" +
+			"<!-- run by TestE -->\n~sh\ne\n~\n"))
 	want := []example{
 		{line: 2, language: "sh", code: "a\n", output: "A\n"},
 		{line: 10, language: "sh", code: "b\n", exitCode: 4},
 		{line: 18, language: "go", code: "c\n"},
 		{line: 26, language: "sh", code: "d\n", notRun: true},
+		{line: 30, language: "sh", code: "e\n", notRun: true, runBy: "TestE"},
 	}
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v; want %+v", got, err, want)

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -18,7 +19,7 @@ import (
 )
 
 // exampleTimeout bounds the run time of one example.
-const exampleTimeout = 2 * time.Minute
+const exampleTimeout = 5 * time.Minute
 
 // shellSetup makes curl fail on an error status. Curl rejects --fail-with-body together with -f.
 const shellSetup = `set -o pipefail
@@ -28,6 +29,12 @@ curl() {
   command curl -s --noproxy '*' $fail "$@"
 }
 `
+
+// dummyAWSAccount keeps AWS clients from looking for real credentials.
+var dummyAWSAccount = []string{
+	"AWS_ACCESS_KEY_ID=dummy", "AWS_SECRET_ACCESS_KEY=dummy", "AWS_DEFAULT_REGION=us-east-1", "AWS_EC2_METADATA_DISABLED=true",
+	"AWS_CONFIG_FILE=" + os.DevNull, "AWS_SHARED_CREDENTIALS_FILE=" + os.DevNull, "AWS_PAGER=",
+}
 
 // shell is a bash process that runs examples one after another, like a reader's terminal.
 type shell struct {
@@ -39,7 +46,7 @@ type shell struct {
 func startShell(t *testing.T, env ...string) *shell {
 	s := &shell{}
 	s.process = &spawn.Process{
-		Name: "bash", Binary: "bash", Env: append(spawn.ServerEnviron(), env...), OwnProcessGroup: true,
+		Name: "bash", Binary: "bash", Env: slices.Concat(spawn.ServerEnviron(), dummyAWSAccount, env), OwnProcessGroup: true,
 		LogFile: filepath.Join(t.TempDir(), "log"),
 		BeforeStart: func(cmd *exec.Cmd) (err error) {
 			cmd.Dir = t.TempDir()
@@ -82,10 +89,14 @@ echo >"$results/done"`, dir, e.code)
 		script = "set -m; (" + script + ") & set +m" // in a process group of its own
 		defer func() { _, _ = s.run(t, example{code: "kill -- -$!; wait $!"}) }()
 	}
+	start := time.Now()
 	s.send(script)
 	err := s.await(func() bool {
 		return read("done") != "" || (e.endless && matchesOutput(read("output"), e.output))
 	})
+	if elapsed := time.Since(start); elapsed > 5*time.Second {
+		t.Logf("%.0f s: %.80q", elapsed.Seconds(), e.code)
+	}
 	if err == nil {
 		err = e.checkResult(read("output"), strings.Fields(read("failures")))
 	}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -219,7 +218,7 @@ func TestExamplesAsUser(t *testing.T) {
 		if len(examples) == 0 {
 			continue
 		}
-		t.Run(strings.TrimSuffix(path.Base(page), ".md"), func(t *testing.T) {
+		t.Run(pageName(page), func(t *testing.T) {
 			c := startSecureCluster(t)
 			c.administer(t, "starling backup enable\nstarling user grant app read write delete manage --bucket '*'")
 			mustRun(t, c.app, `export CURL_HOME=$PWD CURL_CA_BUNDLE=$dir/app/ca.crt
