@@ -398,3 +398,19 @@ func TestSegmentCopiesStateThatItsBatchRemoved(t *testing.T) {
 	clear(received)
 	s.wantSegmentItems(t, s.finishSegment(t), map[string]string{"a": "brief"})
 }
+
+// An idle store ends its segment only at the archiver's next tick, which a drop can precede.
+func TestSegmentBeforeDropKeepsItsItems(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	must(t, s.BackupChangeLog().Start(t.Context(), s.clock.Latest()))
+	s.finishSegment(t)
+	key := testKey("a", "")
+	s.overwrite(t, key, "1")
+	s.time.advance(time.Second)
+	must(t, s.clock.Observe(s.clock.Peek())) // the drop arrives
+	must(t, s.DropBucket(t.Context(), key.Bucket))
+	must(t, s.BackupChangeLog().MaybeRotate())
+	for range 2 { // first from the retained records, then from the snapshot
+		s.wantSegmentItems(t, s.BackupChangeLog().FinishedSegments()[1], map[string]string{"a": "1"})
+	}
+}

@@ -16,6 +16,10 @@ func (s *Store) DropBucket(ctx context.Context, bucket uint64) error {
 		return err
 	}
 	defer s.engine.ops.exit()
+	// A restore can go to the last second before the drop, so that second's snapshot must precede the removal.
+	if clock := s.engine.clock.Load(); clock != nil && s.segments.needsRotation(clock.Latest()) {
+		s.segments.rotate(clock.Latest())
+	}
 	all := make([]int, stripeCount)
 	for i := range all {
 		all[i] = i
