@@ -121,8 +121,9 @@ type KeysChange struct {
 }
 
 // ChangeKeys rotates the cluster's shared secret, which protects gossip, bearer tokens and causal
-// contexts. No restart is needed. Tokens and contexts issued with the old key remain valid for one
-// more hour. If a node does not confirm the new key, the error matches [ErrOutcomeUnknown].
+// contexts. No restart is needed. The new key takes effect after a minute. Tokens issued with the old
+// key then remain valid for five more minutes, and contexts for one more hour. If a node does not
+// confirm the new key, the error matches [ErrOutcomeUnknown].
 //
 // Supported options: [Timeout].
 func (c *Client) ChangeKeys(ctx context.Context, opts ...CallOption) (KeysChange, error) {

@@ -22,7 +22,8 @@ import (
 
 // Equal archive IDs do not prove that nodes share an archive, because a copied directory keeps its ID. Before
 // backups are enabled, each live member therefore uploads a probe, an empty object with a random name, and the
-// node that handles the request looks for the probes in its own archive.
+// node that handles the request looks for the probes in its own archive. Later checks need no probes, because they
+// can look for the last log object that each member says it has uploaded.
 
 const (
 	// probePrefix starts the name of a probe, and probeIDBytes random bytes in hexadecimal follow. A probe is
