@@ -1,6 +1,7 @@
 package causal
 
 import (
+	"errors"
 	"slices"
 	"time"
 )
@@ -13,6 +14,39 @@ import (
 // expired item would always leave a sibling. Reads likewise omit an expired sibling, although they return a
 // concurrent delete as a sibling, because an expiration is not a write. A write that is recognized as a
 // retry creates no version, so it keeps the expiration time of its first attempt.
+//
+// A replica that has missed a touch takes a live version for an expired one. A write that may not replace
+// concurrent versions therefore has its coordinator read a quorum first. See [ExpiryCheck].
+
+// ExpiryCheck says whether a quorum read has confirmed the expiration times in the state from which a write is minted.
+type ExpiryCheck uint8
+
+const (
+	// ExpiryUnchecked means that the coordinator has not read the item.
+	ExpiryUnchecked ExpiryCheck = iota
+	// ExpiryConfirmed means that the state includes a quorum read.
+	ExpiryConfirmed
+	// ExpiryUnknown means that the read has failed. The expired versions then stay, as hidden siblings.
+	ExpiryUnknown
+)
+
+// ErrExpiryCheckNeeded means that a write has had no effect, because it needs an [ExpiryCheck].
+var ErrExpiryCheckNeeded = errors.New("causal: the write would replace a version whose TTL may have been extended")
+
+// NeedsExpiryCheck reports whether [Mint] would let w replace a version of s only because this replica takes it for
+// expired at h.
+func (s State) NeedsExpiryCheck(p Policy, h HLC, w *Write) bool {
+	replacesAll := w.Basis != GivenContext || p == LastWriteWins || p == AddWins && !w.Tombstone && w.Context.IsZero()
+	if replacesAll || w.Expiry != ExpiryUnchecked {
+		return false
+	}
+	for i := range s.Versions {
+		if v := &s.Versions[i]; v.Expired(h) && !w.Context.Covers(v.Dot) && !w.Context.HasRequestID(v.RequestID) {
+			return true
+		}
+	}
+	return false
+}
 
 // MaxTTL is the longest time to live, 100 years of 365 days. For a longer lifetime, use no TTL.
 const MaxTTL = 100 * 365 * 24 * time.Hour
@@ -47,8 +81,8 @@ func (v *Version) ttlEndedBy(now HLC) bool {
 }
 
 // historyReplacingUnread returns a causal history for the versions that a write replaces although its
-// context does not cover their dots. They have expired at the given time, or are other attempts of
-// writes that the client has read. It skips versions without a request ID.
+// context does not cover their dots. They have expired at the given time, unless that is zero, or are other
+// attempts of writes that the client has read. It skips versions without a request ID.
 //
 // The history normally includes such a version's dot as well as its request ID, because request
 // IDs can be evicted later. However, a dot also covers all earlier versions from the same writer
@@ -58,7 +92,7 @@ func (s State) historyReplacingUnread(now HLC, context Past) Past {
 	for i := range s.Versions {
 		v := &s.Versions[i]
 		isOtherAttempt := !context.Covers(v.Dot) && context.HasRequestID(v.RequestID)
-		if !v.Expired(now) && !isOtherAttempt || v.RequestID.IsZero() {
+		if (now == 0 || !v.Expired(now)) && !isOtherAttempt || v.RequestID.IsZero() {
 			continue
 		}
 		var dots []Dot

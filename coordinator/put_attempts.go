@@ -79,12 +79,28 @@ func (p *putAttempts) attempt() {
 			err = c.proveTimestamp(ctx, &req, unproven.Timestamp, p.reuseAbove != 0)
 		} else if errors.Is(err, causal.ErrLookupNeeded) {
 			err = c.addLookup(ctx, &req)
+		} else if err == causal.ErrExpiryCheckNeeded {
+			c.checkExpiry(ctx, &req)
+			err = nil
 		}
 		if err != nil {
 			p.onOutcome(PutResult{}, err)
 			return
 		}
 		err = c.createAndReplicate(ctx, req, p.reuseAbove, p.onOutcome)
+	}
+}
+
+// checkExpiry adds a quorum read to req, which would replace a version that has expired on the local replica. The write
+// goes on if the read fails, so that it stays as available as any other.
+func (c *Coordinator) checkExpiry(ctx context.Context, req *PutRequest) {
+	ctx, cancel := withLookupTimeout(ctx, 3)
+	defer cancel()
+	level, _ := lookupLevels(req.W, req.N)
+	got, err := c.Get(ctx, GetRequest{Item: req.Item, Group: req.Group, R: level, Policy: req.Policy, Strict: true, Sync: req.Sync})
+	if req.Write.Expiry = causal.ExpiryUnknown; err == nil && !got.Stale {
+		req.Write.Expiry = causal.ExpiryConfirmed
+		req.addAnswer(req.lookup, got.State)
 	}
 }
 

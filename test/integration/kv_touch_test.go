@@ -116,3 +116,35 @@ func TestTouchIsForwarded(t *testing.T) {
 		wantReason(t, "a fence outside a linear bucket", err, pb.Reason_REASON_INVALID_ARGUMENT)
 	})
 }
+
+// A coordinator that has missed a touch takes the value for expired. Its put must still leave it as a sibling.
+func TestPutBesideMissedTouch(t *testing.T) {
+	for name, staysIsolated := range map[string]bool{"with a quorum": false, "without a quorum": true} {
+		t.Run(name, func(t *testing.T) {
+			testcluster.Test(t, func(t *testing.T) {
+				c := newCluster(t, testcluster.Options{Nodes: 3, Configure: withRepairInterval(0)})
+				touched, expired := key("touched", ""), key("expired", "")
+				c.putWithTTL(0, 10*time.Second, &pb.PutRequest{Bucket: "default", Key: touched, Value: []byte("old")})
+				last := c.putWithTTL(0, 10*time.Second, &pb.PutRequest{Bucket: "default", Key: expired, Value: []byte("old")})
+				c.Isolate(2)
+				c.touch(0, &pb.TouchRequest{Bucket: "default", Key: touched, Ttl: ttlOf(time.Hour)})
+				c.waitExpired(last)
+				c.Stop(0) // it has the hint
+				options := &pb.WriteOptions{W: &pb.Consistency{Kind: &pb.Consistency_Replicas{Replicas: 1}}}
+				if !staysIsolated {
+					c.Heal()
+					c.Eventually("the nodes reconnect", func() bool { return c.Liveness(1, 2) == pb.Liveness_LIVENESS_ALIVE })
+					options = nil
+				}
+				for _, k := range []*pb.ItemKey{touched, expired} {
+					c.put(2, &pb.PutRequest{Bucket: "default", Key: k, Value: []byte("new"), Options: options})
+				}
+				c.Heal()
+				c.Start(0)
+				c.WaitReady()
+				c.checkValues(1, "default", touched, "old", "new")
+				c.checkValues(1, "default", expired, "new")
+			})
+		})
+	}
+}

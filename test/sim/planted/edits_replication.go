@@ -53,7 +53,7 @@ var replicationEdits = []edit{
 		}`),
 	extendExpr("node/kv/write.go", "res.State.Versions[0].Dot == res.Version.Dot",
 		`|| planted.Is("context-of-unseen")`),
-	insertAfter("causal/mint.go", "historyReplacingUnread(h, w.Context)).excluding(v.Dot, v.RequestID).compact(s, h)",
+	insertAfter("causal/mint.go", "historyReplacingUnread(expiredBy, w.Context)).excluding(v.Dot, v.RequestID).compact(s, h)",
 		`if planted.Is("forget-replaced-ids") { v.Past = NewPast(v.Past.Vector(), nil) }`),
 	insertAfter("causal/merge.go", "func compareDots(a, b *Version) int {",
 		`if a.Dot.HLC == b.Dot.HLC && planted.Is("lww-by-hlc") { return 0 }`),
