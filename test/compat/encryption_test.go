@@ -5,8 +5,6 @@ package compat
 import (
 	"bytes"
 	"fmt"
-	"hash/crc32"
-	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -60,22 +58,6 @@ func isFormat8(t *testing.T, n *proctest.Node) bool {
 	identity, err := os.ReadFile(filepath.Join(n.Dir, "STARLING"))
 	must(t, err)
 	return bytes.Contains(identity, []byte("\nformat: 8\n"))
-}
-
-// describeFiles lists the name, size and checksum of each file in and below dir.
-func describeFiles(t *testing.T, dir string) string {
-	t.Helper()
-	var b strings.Builder
-	must(t, filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil || entry.IsDir() {
-			fmt.Fprintln(&b, path)
-			return err
-		}
-		content, readErr := os.ReadFile(path)
-		fmt.Fprintf(&b, "%s %d %08x\n", path, len(content), crc32.ChecksumIEEE(content))
-		return readErr
-	}))
-	return b.String()
 }
 
 // TestUpgradeEncryptAndRestore follows docs/operate/encryption.md under load. It upgrades five nodes of release 0.8
