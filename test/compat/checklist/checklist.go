@@ -1,3 +1,5 @@
+//go:build unix
+
 // Package checklist helps tests to follow the changelog's upgrade checklist as a user would: with the commands of its
 // text, and beside applications that use the libraries of the previous release.
 package checklist
