@@ -72,6 +72,9 @@ func (j *erasureJob) run(ctx context.Context, recorded chan<- error) error {
 	if err != nil {
 		return err
 	}
+	if numSpared > 0 && j.Bucket.Policy == causal.Counter {
+		return j.failWithLaterValues(numSpared) // the backups may hide a part of such a counter's total
+	}
 	j.progress.Add(task.Counter{Name: "spared", Done: numSpared})
 	if !workers.Sleep(ctx, j.settledAt.Sub(j.clock.WallTime())) {
 		return ctx.Err()
@@ -111,6 +114,10 @@ func (j *erasureJob) emptyItems(ctx context.Context) error {
 	if err != nil || numSpared == 0 {
 		return err
 	}
+	return j.failWithLaterValues(numSpared)
+}
+
+func (j *erasureJob) failWithLaterValues(numSpared int64) error {
 	j.progress.Add(task.Counter{Name: "spared", Done: numSpared})
 	return fmt.Errorf("%d of the items were written after the cutoff, and may still include erased data; "+
 		"stop their writers, and erase again without a cutoff", numSpared)

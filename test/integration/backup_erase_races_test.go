@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -232,5 +233,28 @@ func TestErasureDuringAnArchiveSwitch(t *testing.T) {
 			t.Errorf("the new archive has the records %q", c.records())
 		}
 		c.searchSecondArchive()
+	})
+}
+
+// The backups hide the increment before the second cutoff, so a restore would return only a part of the total.
+func TestErasureFailsIfItDividesACounter(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newErasureCluster(t, 1, client.ConflictCounter)
+		c.setBoth("people")
+		var records sync.Map
+		var numRecords atomic.Int32
+		c.archive.SetFailureHook(func(operation, name string) error {
+			if operation != "create" || !strings.Contains(name, archive.ErasurePrefix) {
+				return nil
+			}
+			if _, isKnown := records.LoadOrStore(name, true); !isKnown && numRecords.Add(1) == 2 {
+				for range 2 {
+					c.check(c.db.Counter("people", client.NewKey(erasedUser, "")).Add(t.Context(), 1))
+					time.Sleep(2 * time.Second)
+				}
+			}
+			return nil
+		})
+		c.wantDerivedValueFailure(c.startErasure("people"))
 	})
 }
