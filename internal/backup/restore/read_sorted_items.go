@@ -30,9 +30,10 @@ type SortOptions struct {
 }
 
 // LaterStateNotice warns that a restore may include a write from after its time. It is listed with the restore's
-// missing archive parts, although the archive is not damaged. The CLI recognizes it by its text.
-const LaterStateNotice = "the archive has only a later state of an item, so the restore may include a later write, " +
-	"or part of a later transaction; restore to another second"
+// missing archive parts, although the archive is not damaged. The nodes and the CLI, also those of 0.8, recognize it by
+// its text, which must therefore not change.
+const LaterStateNotice = "a transaction may be restored in part, because the archive has only a later state " +
+	"of an item; restore to another second"
 
 // SortedItems holds the items of a Snapshot in temporary files.
 type SortedItems struct {

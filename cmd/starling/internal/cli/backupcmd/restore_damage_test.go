@@ -14,7 +14,9 @@ import (
 )
 
 func TestLaterStateNoticeIsOnlyAWarning(t *testing.T) {
-	notice := []string{restore.LaterStateNotice}
+	// Nodes of 0.8 send this text.
+	notice := []string{"a transaction may be restored in part, because the archive has only a later state of an item; " +
+		"restore to another second"}
 	for _, missing := range [][]string{nil, {"a log segment is missing"}} {
 		var out strings.Builder
 		var plan client.Restoration
