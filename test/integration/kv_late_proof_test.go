@@ -443,9 +443,12 @@ func TestTouchBesideAnEarlierRelease(t *testing.T) {
 }
 
 // An unanswered forward of a key's first put must expire before the batch's next put of that key takes its timestamp.
+// Both puts are executed only while a member runs 0.8.
 func TestRepeatedKeyOutwaitsUnansweredForward(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
-		c, k := newProofCluster(t, 5), key("k", "")
+		c, k := newCluster(t, testcluster.Options{Nodes: 5, EarlierVersions: map[int]string{4: previousVersion}}), key("k", "")
+		c.createBucket(&pb.Bucket{Name: "lww", Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW})
+		c.Settle()
 		owners, fallbacks := c.Owners("lww", k.GetPartitionKey())
 		c.SetDistance(fallbacks[:1], owners[1:], 10*time.Millisecond)
 		time.Sleep(10 * time.Second)
