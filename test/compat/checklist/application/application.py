@@ -7,7 +7,8 @@ import starling
 
 hosts, cert_dir = sys.argv[1].split(","), sys.argv[2]
 tls = {"ca_file": f"{cert_dir}/ca.crt", "cert_file": f"{cert_dir}/app.crt", "key_file": f"{cert_dir}/app.key"}
-db = starling.Client([f"{'https' if cert_dir else 'http'}://{host}:7404" for host in hosts], **(tls if cert_dir else {}))
+scheme = "https" if cert_dir else "http"
+db = starling.Client([f"{scheme}://{host}:7404" for host in hosts], **(tls if cert_dir else {}))
 buckets = {policy: db.bucket(f"app-{policy}", codec=starling.JSON) for policy in ("siblings", "lww", "linearizable")}
 
 
