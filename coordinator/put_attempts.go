@@ -92,7 +92,7 @@ func (p *putAttempts) attempt() {
 }
 
 // checkExpiry adds a quorum read to req, which would replace a version that has expired on the local replica. The write
-// goes on if the read fails, so that it stays as available as any other.
+// continues if the read fails, so that it stays as available as any other.
 func (c *Coordinator) checkExpiry(ctx context.Context, req *PutRequest) {
 	ctx, cancel := withLookupTimeout(ctx, 3)
 	defer cancel()

@@ -77,7 +77,7 @@ func TestErasureOfATable(t *testing.T) {
 		}
 		c.do("GetItem", "%s,%s", table, keyA).wantOK("Item=")
 
-		// The stream keeps its records, omits the delete, and goes on.
+		// The stream keeps its records, omits the delete, and continues.
 		c.putValue(table, "a", "later").wantOK()
 		consumer := c.newConsumer(arn)
 		c.cluster.Eventually("the stream has all writes", func() bool { return consumer.poll(c) && len(consumer.events) >= 4 })
