@@ -51,7 +51,10 @@ func TestLateHintsReachAFeedFromBeginning(t *testing.T) {
 				}
 				c.Heal()
 				c.SetLinkDelay(large[0], small[0], 50*time.Millisecond) // keeps the scan from the owner that has the write
-				time.Sleep(15 * time.Second)
+				time.Sleep(5 * time.Second)
+				// A node refuses feeds while a peer's log header lists the dead node. A write renews the headers.
+				must(t, callError(c.through(large[0]).Set(ctx, "default", k, nil)))
+				time.Sleep(10 * time.Second)
 				if !hasDeadNode {
 					c.setArchiving(true)
 					time.Sleep(3 * time.Second)
