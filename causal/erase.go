@@ -27,3 +27,32 @@ func (s State) Erase(cutoff HLC) State {
 	}
 	return s
 }
+
+// HasCanceledTotals reports whether s is a counter that still stores the totals that a delete or set canceled, given a
+// time at which that reset had been requested. The reset's own tally is canceled too, and dates it.
+func (s State) HasCanceledTotals(resetBy HLC) bool {
+	c, err := joinCounter(s)
+	if err != nil {
+		return false
+	}
+	canceled := c.canceledIncrements
+	ended, _ := splitTallies(canceled.writerTallies(), resetBy.Millis())
+	return len(ended) > 0 || canceled.folded.lastMillis != 0 && canceled.folded.firstMillis <= resetBy.Millis()
+}
+
+// WithoutEarlierCounters returns the counter s without its oldest versions, as long as they record a delete and do not
+// affect the value. A counter that is incremented after a purge does not replace the purged version, so a replay of the
+// backup log finds both. Only a state that no old writer will increment again may lose that version.
+func (s State) WithoutEarlierCounters() State {
+	for len(s.Versions) > 1 && s.Versions[0].ExpiresAt == deletedCounterExpiry {
+		with, err := CounterValue(s)
+		if err != nil {
+			break
+		}
+		if without, err := CounterValue(State{Versions: s.Versions[1:]}); err != nil || with.Cmp(without) != 0 {
+			break
+		}
+		s.Versions = s.Versions[1:]
+	}
+	return s
+}

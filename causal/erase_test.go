@@ -37,3 +37,36 @@ func TestErase(t *testing.T) {
 		}
 	}
 }
+
+func TestHasCanceledTotals(t *testing.T) {
+	added := applyToCounter(t, State{}, 1, incrementAt(50, 7), 0)
+	deleted := applyToCounter(t, added, 1, counterDeleteAt(20), 0)
+	for name, test := range map[string]struct {
+		state State
+		want  bool
+	}{
+		"purged":            {State{}, false},
+		"never deleted":     {added, false},
+		"deleted":           {deleted, true},
+		"incremented again": {applyToCounter(t, deleted, 1, incrementAt(70, 1), 60), true},
+		"folded":            {applyToCounter(t, deleted, 1, counterDeleteAt(70), 60), true},
+		"set later":         {applyToCounter(t, State{}, 1, counterSetAt(31, 1), 0), false},
+	} {
+		if got := test.state.HasCanceledTotals(NewHLC(30, 0)); got != test.want {
+			t.Errorf("%s: got %v, want %v", name, got, test.want)
+		}
+	}
+}
+
+func TestWithoutEarlierCounters(t *testing.T) {
+	deleted := applyToCounter(t, applyToCounter(t, State{}, 1, incrementAt(50, 7), 0), 1, counterDeleteAt(20), 0)
+	sameWriter := Write{Counter: &CounterWrite{Tally: Tally{writerIDAt(50), 2, 9}}}
+	for numKept, w := range map[int]Write{1: incrementAt(100, 2), 2: sameWriter} {
+		later := applyToCounter(t, State{}, 2, w, 0)
+		later.Versions[0].Dot.HLC = NewHLC(40, 0)
+		got := Merge(Counter, deleted, later).WithoutEarlierCounters()
+		if requireCounterValue(t, got, 2); len(got.Versions) != numKept {
+			t.Errorf("after %+v, %d versions remain, want %d", w.Counter.Tally, len(got.Versions), numKept)
+		}
+	}
+}

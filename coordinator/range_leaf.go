@@ -25,7 +25,8 @@ func (r *inflightRange) mayUseLeafHashes(actions []quorum.Action) bool {
 	const tokenBytes = 8
 	req := &r.req
 	hasOneToken := len(req.Start) >= tokenBytes && bytes.HasPrefix(req.End, req.Start[:tokenBytes])
-	return hasOneToken && !req.replicasDiffer && !req.Explain && (req.Policy != causal.Linear || req.linearizable()) &&
+	return hasOneToken && !req.replicasDiffer && !req.Explain && !req.IncludesDead &&
+		(req.Policy != causal.Linear || req.linearizable()) &&
 		r.c.canCompareLeaves(r.pl, r.candidates, actions) && r.c.queryLeafBreaker.Allow(req.Bucket)
 }
 

@@ -30,6 +30,9 @@ func (r *inflightRange) readMerged(ctx context.Context) (mergedPage, error) {
 	if r.req.linearizable() {
 		r.skip.AsOf = 0 // an expired value needs a tombstone; see rereadLinearizable
 	}
+	if r.req.IncludesDead {
+		r.skip = nil
+	}
 	narrowing := true
 	for reads := 1; ; reads++ {
 		start := time.Now()

@@ -72,8 +72,13 @@ func (j *erasureJob) run(ctx context.Context, recorded chan<- error) error {
 	if err != nil {
 		return err
 	}
-	if numSpared > 0 && j.Bucket.Policy == causal.Counter {
-		return j.failWithLaterValues(numSpared) // the backups may hide a part of such a counter's total
+	if j.Bucket.Policy == causal.Counter {
+		if numSpared > 0 {
+			return j.failWithLaterValues(numSpared) // the backups may hide a part of such a counter's total
+		}
+		if err := j.awaitPurge(ctx); err != nil {
+			return err
+		}
 	}
 	j.progress.Add(task.Counter{Name: "spared", Done: numSpared})
 	if !workers.Sleep(ctx, j.settledAt.Sub(j.clock.WallTime())) {
@@ -141,6 +146,31 @@ func (j *erasureJob) deleteUntilClean(ctx context.Context) (numSpared int64, err
 		}
 	}
 	return numSpared, err
+}
+
+// awaitPurge waits until no owner has the totals that the deletes of the counters have canceled.
+//
+// A writer sends its whole total with each increment, so a deleted counter must keep the canceled totals until its
+// writers have expired. Only the purge removes them. An earlier increment prevents the purge, and every later version
+// would copy them, so the erasure then fails.
+func (j *erasureJob) awaitPurge(ctx context.Context) error {
+	j.CanceledBy = j.clockBound()
+	for {
+		numIncremented, hasDeleted, err := j.deletePass(ctx)
+		switch {
+		case err != nil:
+			return err
+		case numIncremented > 0:
+			return j.failWithLaterValues(numIncremented)
+		case !hasDeleted:
+			return nil
+		}
+		unreachable, _ := j.pollMembers(ctx, j.clockBound(), true) // a purge needs watermark rounds
+		j.progress.SetAwaiting(append(unreachable, "the purge of the deleted counters"))
+		if !workers.Sleep(ctx, erasureExpediteInterval) {
+			return ctx.Err()
+		}
+	}
 }
 
 // clockBound returns a time that follows every write that has been made so far.

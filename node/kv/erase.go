@@ -51,6 +51,11 @@ func (s *Service) ErasePage(ctx context.Context, req erase.PageRequest) (result 
 	if result.ReadBytes = page.ReadBytes; err != nil {
 		return result, redactScanError(err)
 	}
+	if req.CanceledBy != 0 {
+		result.NumFound, result.NumSpared = countCanceledTotals(req, &page)
+		result.Next = nextErasurePosition(req.Selection, &page)
+		return result, nil
+	}
 	batch := &pb.BatchDeleteRequest{Bucket: b.Name, Options: options}
 	cutoff := req.Cutoff
 	if req.IncludesLater {
@@ -92,6 +97,20 @@ func (s *Service) ErasePage(ctx context.Context, req erase.PageRequest) (result 
 	return result, nil
 }
 
+// countCanceledTotals counts the selected counters that still have the totals that were canceled by req.CanceledBy.
+func countCanceledTotals(req erase.PageRequest, page *coordinator.Page) (numDeleted, numLive int64) {
+	for _, item := range page.Items {
+		switch {
+		case !storage.HasPartitionPrefix(item.Key, req.Selection.Key), !item.State.HasCanceledTotals(req.CanceledBy):
+		case item.State.LiveAt(page.AsOf):
+			numLive++
+		default:
+			numDeleted++
+		}
+	}
+	return numDeleted, numLive
+}
+
 // erasureRead returns the read of a page. Only owners know all items, so it is strict.
 func erasureRead(req erase.PageRequest) (read coordinator.PageRequest, err error) {
 	b := req.Bucket
@@ -99,6 +118,9 @@ func erasureRead(req erase.PageRequest) (read coordinator.PageRequest, err error
 		Bucket: b.ID, Group: b.ReplicationGroup, R: ring.Majority, Policy: b.Policy, Strict: true, Sync: b.Sync,
 		LimitItems: min(deletePageItems(b), req.MaxItems), LimitBytes: int64(min(admission.LargeMessageBytes, req.MaxBytes)),
 		KeysOnly: true, MaySkipRepair: true,
+	}
+	if req.CanceledBy != 0 { // each owner purges on its own, and any of them can coordinate the next increment
+		read.R, read.IncludesDead = ring.All, true
 	}
 	if req.Selection.IsPrefix {
 		read.Start, read.End = storage.TokenRangeBounds(0, math.MaxUint64)

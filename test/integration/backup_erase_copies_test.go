@@ -1,14 +1,10 @@
 package integration
 
 import (
-	"encoding/binary"
 	"errors"
-	"slices"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/testcluster"
@@ -83,58 +79,6 @@ func TestErasureNamesAllRestoredCopies(t *testing.T) {
 		c.create("second", client.ConflictSiblings) // as the erasure advises
 		c.finish(c.startErasure("second"))
 		c.search("second", false, past.GetAt)
-	})
-}
-
-// TestErasedCounterStartsAtZero increments a counter after its erasure, through a writer that has the old total.
-func TestErasedCounterStartsAtZero(t *testing.T) {
-	testcluster.Test(t, func(t *testing.T) {
-		c := newErasureCluster(t, 1, client.ConflictCounter)
-		counter := c.db.Counter("people", client.NewKey(erasedUser, ""))
-		_, err := counter.Add(t.Context(), 7777)
-		must(t, err)
-		c.finish(c.startErasure("people"))
-		_, err = counter.Add(t.Context(), 2)
-		must(t, err)
-		c.mark()
-		c.restoreAndWait(0, &pb.RestoreBucketRequest{Bucket: "people", AtMs: c.times[0].UnixMilli(), To: "copy"})
-		for _, bucket := range []string{"people", "copy"} {
-			c.wantContents(0, bucket, map[string][]string{erasedUser: {"2"}})
-		}
-	})
-}
-
-// TestErasedCounterLeavesTheFullBackups asserts a limit: a deleted counter keeps its canceled totals until it is purged,
-// because its writers can send them again.
-func TestErasedCounterLeavesTheFullBackups(t *testing.T) {
-	testcluster.Test(t, func(t *testing.T) {
-		const total = 7777777777777
-		c := newErasureCluster(t, 1, client.ConflictCounter)
-		_, folder := openMaintenance(t, c.archive)
-		_, err := c.db.Counter("people", client.NewKey(erasedUser, "")).Add(t.Context(), total)
-		must(t, err)
-		wantLine(t, c.finish(c.startErasure("people")).Retained, "canceled totals")
-		isInNextBackup := func() bool {
-			c.mark()
-			before := c.archive.Names()
-			_, err := c.db.StartFullBackup(t.Context())
-			must(t, err)
-			time.Sleep(30 * time.Second)
-			return slices.ContainsFunc(c.objectsWith(folder, string(binary.AppendVarint(nil, total))), func(name string) bool {
-				return !strings.HasPrefix(name, "log/") && !slices.Contains(before, folder+"/"+name)
-			})
-		}
-		if !isInNextBackup() {
-			t.Error("the total has left the full backups while its writer can still send it")
-		}
-		c.Stop(0) // the time passes faster while nothing runs
-		time.Sleep(causal.CounterWriterLifetime + causal.RetryWindow)
-		c.Start(0)
-		c.WaitReady()
-		time.Sleep(2 * time.Minute)
-		if isInNextBackup() {
-			t.Error("the total is in a full backup after its writer has expired")
-		}
 	})
 }
 

@@ -138,7 +138,11 @@ func (c *erasureCluster) startErasure(bucket string) *client.Erasure {
 // finish waits for the success of an erasure.
 func (c *erasureCluster) finish(e *client.Erasure) *client.Erasure {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), 5*time.Minute)
+	timeout := 5 * time.Minute
+	if c.lookUpBucket(0, e.Bucket).GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_COUNTER {
+		timeout += causal.CounterWriterLifetime + 2*causal.RetryWindow // until the purge
+	}
+	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
 	defer cancel()
 	_, err := c.db.WaitErasure(ctx, e, func(t *client.Task) { e.Task = t })
 	if err != nil || e.Task.State != client.TaskDone {

@@ -14,7 +14,10 @@ type PageRequest struct {
 	Apply     bool // false to only count the items
 	// IncludesLater also deletes the values from after the cutoff. The bucket must be linearizable.
 	IncludesLater bool
-	Start         []byte // the previous page's Next, or nil for the first page
+	// CanceledBy, if not zero, deletes nothing, and looks on all owners for the counters that still have the totals
+	// that were canceled by that time. NumFound then counts the deleted ones, and NumSpared those with a value.
+	CanceledBy causal.HLC
+	Start      []byte // the previous page's Next, or nil for the first page
 	// MaxItems and MaxBytes lower the page's usual limits.
 	MaxItems, MaxBytes int
 }

@@ -122,9 +122,6 @@ func (r *Recorder) planBackups(ctx context.Context, p *Plan, snap *metadata.Snap
 	if r.LockDuration > 0 {
 		p.Retained = append(p.Retained, fmt.Sprintf("object locks of %v, or longer with prune --lock", r.LockDuration))
 	}
-	if b.Policy == causal.Counter {
-		p.Retained = append(p.Retained, "the full backups until the deleted counters are purged, which hold their canceled totals")
-	}
 	a, err := maintenance.Open(ctx, maintenance.Options{Store: st, Key: key})
 	if err != nil {
 		return err

@@ -127,9 +127,11 @@ func (s Snapshot) VisibleState(state causal.State, at causal.HLC) causal.State {
 	if !state.LiveAt(at.Next()) {
 		return causal.State{}
 	}
-	// In a counter bucket, ExpiresAt is not a TTL.
+	if s.Policy == causal.Counter { // its ExpiresAt is not a TTL
+		return state.WithoutEarlierCounters() // the restored counter would keep their canceled totals for good
+	}
 	expired := func(v causal.Version) bool { return v.Expired(at.Next()) }
-	if s.Policy != causal.Counter && slices.ContainsFunc(state.Versions, expired) {
+	if slices.ContainsFunc(state.Versions, expired) {
 		state.Versions = slices.DeleteFunc(slices.Clone(state.Versions), expired)
 	}
 	return state
