@@ -82,6 +82,8 @@ func (n *Node) openAntiEntropy() {
 		Purger: n.tombstonePurger, Handovers: n.rangeStreamer, Streams: n.rangeStreamer,
 		Hints: handoff.NewHintCounter(n.view, n.peers, n.store.HintStore(),
 			func() bool { return n.replicas.IsReceiving() }), // n.replicas is created later
+		BeforeRebuildEnds: func() error { return n.backup.Feed.RecordDiskRollback() }, // and so is n.backup
+
 		Budget: n.backgroundBudget, Interval: n.cfg.RepairInterval, RequestTimeout: n.cfg.RequestTimeout,
 		Stopping: n.stoppingCtx, Rand: n.jitterRand, Metrics: n.metrics, Logger: n.log,
 	})

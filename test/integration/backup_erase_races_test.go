@@ -2,6 +2,7 @@ package integration
 
 import (
 	"crypto/rand"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/check/past"
 	"github.com/starling-db/starling/test/fake/memarchive"
 )
@@ -159,6 +161,53 @@ func TestErasureSurvivesADiskRollback(t *testing.T) {
 		c.db = client.Through(c.Conn(1))
 		c.search("people", false, past.Scan, past.Feed, past.History)
 		c.wantDeletesInFeed(e.Cutoff, "")
+	})
+}
+
+// TestErasureSurvivesAWriteDuringARebuild lets a node with a rolled-back disk coordinate a put beside the erased value.
+// The node lacks the record, and cannot rebuild its replica while the only other owner is down.
+func TestErasureSurvivesAWriteDuringARebuild(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := startOnArchive(t, newErasureArchive(t), testcluster.Options{Nodes: 3})
+		c.enableBackups()
+		c.createBucket(&pb.Bucket{Name: "people", N: 2})
+		c.from = c.nextSecond()
+		owners, _ := c.Owners("people", []byte(erasedUser))
+		rolledBack, other := owners[0], owners[1]
+		c.db = client.Through(c.Conn(rolledBack))
+		c.setBoth("people")
+		c.mark()
+		c.Stop(rolledBack)
+		rollBackDisk := c.SnapshotDisk(rolledBack)
+		c.startAndWaitReady(rolledBack)
+		c.finish(c.startErasure("people"))
+		c.Stop(rolledBack)
+		c.Stop(other)
+		rollBackDisk()
+		c.startAndWaitReady(rolledBack)
+		time.Sleep(15 * time.Second)
+
+		c.put(rolledBack, &pb.PutRequest{
+			Bucket: "people", Key: key(erasedUser, ""), Value: []byte("later"),
+			Options: &pb.WriteOptions{W: consistencyReplicas(1)},
+		})
+		c.times = append(c.times, c.nextSecond())
+		c.waitArchived(rolledBack)
+		c.search("people", false, past.Feed)
+
+		c.startAndWaitReady(other)
+		c.Settle()
+		c.mark()
+		c.search("people", false)
+		c.checkValues(rolledBack, "people", key(erasedUser, ""), "later", "†")
+
+		// Feeds read the node's later changes from its spool again.
+		c.from = c.nextSecond()
+		c.put(rolledBack, &pb.PutRequest{Bucket: "people", Key: key(erasedUser, "a"), Value: []byte(keptMark)})
+		c.mark()
+		c.archive.SetFailureHook(func(string, string) error { return errors.New("out of order") })
+		c.search("people", false, past.Feed)
+		c.archive.SetFailureHook(nil)
 	})
 }
 
