@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
@@ -208,6 +209,38 @@ func TestErasureSurvivesAWriteDuringARebuild(t *testing.T) {
 		c.archive.SetFailureHook(func(string, string) error { return errors.New("out of order") })
 		c.search("people", false, past.Feed)
 		c.archive.SetFailureHook(nil)
+	})
+}
+
+// TestErasureOutwaitsAnUnknownDelete stalls the disks of a majority during the first delete of a linearizable item. That
+// delete has no condition, so it would remove a write that follows the erasure if it took effect after the erasure's end.
+func TestErasureOutwaitsAnUnknownDelete(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newErasureCluster(t, 3, client.ConflictLinearizable)
+		c.SetDistance([]int{0}, []int{1, 2}, 100*time.Millisecond) // the stall begins during the first read
+		c.setBoth("people")
+		began := time.Now()
+		c.finish(c.startErasure("people"))
+		if took := time.Since(began); took >= causal.RetryWindow*3/4 {
+			t.Fatalf("an erasure without a failure takes %v, which would hide the wait", took)
+		}
+
+		c.setBoth("people")
+		e := c.startErasure("people")
+		resumeFirst, resumeSecond := c.StallDisk(1), c.StallDisk(2)
+		c.Eventually("a delete fails", func() bool {
+			task, err := c.db.Task(t.Context(), e.Task.ID)
+			return err == nil && len(task.Awaiting) > 0
+		})
+		failedAt := time.Now()
+		resumeFirst()
+		resumeSecond()
+		c.finish(e)
+		// The task shows the failure only after it has polled the members.
+		if waited, want := time.Since(failedAt), causal.RetryWindow-5*time.Second; waited < want {
+			t.Errorf("the erasure has ended %v after the failure, want at least %v", waited, want)
+		}
+		c.wantContents(0, "people", map[string][]string{keptUser: {keptMark}})
 	})
 }
 
