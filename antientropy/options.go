@@ -131,6 +131,12 @@ type Streams interface {
 	BeingStreamed(group int, partitions []int) []int
 }
 
+// RepairLog adds repaired items to the backup log if a change feed may have missed their writes.
+type RepairLog interface {
+	// LogRepair is called after target has, or may have, stored m, whose OldestRepaired is not zero. It may block.
+	LogRepair(ctx context.Context, target ring.NodeID, m *storage.MergeRequest)
+}
+
 // Options configures a Runner.
 type Options struct {
 	Store        Store
@@ -140,6 +146,8 @@ type Options struct {
 	StaleHandler StaleReplicaHandler
 	// Hints, if not nil, lets scheduled sessions wait for hinted handoff to the peer or to Self.
 	Hints HintCounter
+	// RepairLog, if not nil, learns of the writes that sessions deliver to the peer or to Self.
+	RepairLog RepairLog
 	// Streams, if not nil, lets background sessions skip the partitions that this node is streaming.
 	Streams Streams
 	Self    ring.NodeID

@@ -8,6 +8,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/peerpb"
+	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -113,6 +114,7 @@ func (sess *session) reconcile(
 // mergeLocally applies merges, and returns the first error that is not specific to one item.
 func (sess *session) mergeLocally(ctx context.Context, merges []storage.MergeRequest) (firstErr error) {
 	for i, err := range sess.opts.Store.Merge(ctx, merges) {
+		sess.logRepair(ctx, sess.opts.Self, &merges[i])
 		counter := &sess.Fetched
 		if len(merges[i].State.Versions) == 0 {
 			counter = new(uint64)
@@ -122,6 +124,13 @@ func (sess *session) mergeLocally(ctx context.Context, merges []storage.MergeReq
 		}
 	}
 	return firstErr
+}
+
+// logRepair reports m to the RepairLog if it has brought a write to target.
+func (sess *session) logRepair(ctx context.Context, target ring.NodeID, m *storage.MergeRequest) {
+	if m.OldestRepaired != 0 && sess.opts.RepairLog != nil {
+		sess.opts.RepairLog.LogRepair(ctx, target, m)
+	}
 }
 
 // pushDiffering pushes the local states of those items that the peer still needs, in batches.
@@ -156,7 +165,9 @@ func (sess *session) pushDiffering(
 				return err
 			}
 		}
-		push = append(push, sess.newMerge(shared, d.key, state))
+		m := sess.newMerge(shared, d.key, state)
+		m.OldestRepaired = state.OldestWriteMissingFrom(d.remote) // the peer does not report it
+		push = append(push, m)
 		size += state.Size()
 		keyBytes += len(d.key)
 	}

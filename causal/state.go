@@ -166,6 +166,21 @@ func (s State) OverwriteContext(id RequestID) Past {
 // Has reports whether s contains a version with dot d.
 func (s State) Has(d Dot) bool { return indexOfDot(s.Versions, d) >= 0 }
 
+// OldestWriteMissingFrom returns the timestamp of the oldest version or touch that s has and other lacks, or zero. It
+// ignores the writes up to the low watermark of s, which have reached all owners before.
+func (s State) OldestWriteMissingFrom(other State) (oldest HLC) {
+	for i := range s.Versions {
+		v := &s.Versions[i]
+		if at := indexOfDot(other.Versions, v.Dot); at >= 0 && other.Versions[at].Touched >= v.Touched {
+			continue
+		}
+		if written := max(v.Dot.HLC, v.Touched); written > s.Floor && (oldest == 0 || written < oldest) {
+			oldest = written
+		}
+	}
+	return oldest
+}
+
 // Live reports whether s has a version that is not a tombstone. It ignores expiration; see
 // [State.LiveAt].
 func (s State) Live() bool {

@@ -11,7 +11,7 @@ import (
 
 // openHints creates the hint replayer.
 func (n *Node) openHints() {
-	sender := handoff.NewSender(n.view, n.peers, n.coordinator, n.store, n.clock)
+	sender := handoff.NewSender(n.view, n.peers, n.coordinator, n.lateWrites)
 	n.hintReplayer = hinted.New(hinted.Options{
 		Store: n.store.HintStore(), Members: n.view, Sender: sender, BatchItems: sender.BatchItems,
 		Budget: n.backgroundBudget, Now: n.opts.Now, Rand: n.jitterRand, Logger: n.log,

@@ -75,11 +75,12 @@ func (n *Node) openAntiEntropy() {
 		RequestTimeout: n.cfg.RequestTimeout,
 		Logger:         n.log,
 	})
+	n.lateWrites = handoff.NewLateWriteLog(n.view, n.peers, n.store, n.clock)
 	n.repairSessions = repair.NewSessions(repair.Options{
 		Self: n.id, Store: n.store, Clock: n.clock, ClockBound: n.clockGuard, Metadata: n.metadataManager,
 		FailureDetector: n.failureDetector, ClockConfirmed: n.status.ClockConfirmed,
 		Members: n.view, Peers: n.peers, Watermarks: n.watermarks, RollbackDetector: n.rollbackDetector,
-		Purger: n.tombstonePurger, Handovers: n.rangeStreamer, Streams: n.rangeStreamer,
+		Purger: n.tombstonePurger, Handovers: n.rangeStreamer, Streams: n.rangeStreamer, RepairLog: n.lateWrites,
 		Hints: handoff.NewHintCounter(n.view, n.peers, n.store.HintStore(),
 			func() bool { return n.replicas.IsReceiving() }), // n.replicas is created later
 		BeforeRebuildEnds: func() error { return n.backup.Feed.RecordDiskRollback() }, // and so is n.backup

@@ -89,6 +89,7 @@ type Options struct {
 	Handovers        Handovers
 	Streams          antientropy.Streams
 	Hints            antientropy.HintCounter
+	RepairLog        antientropy.RepairLog
 	Watermarks       *watermark.Table
 	RollbackDetector *rollback.Detector // detects a rollback of this node's disk
 	Purger           *gc.Purger         // purges tombstones after a watermark round

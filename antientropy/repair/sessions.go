@@ -33,7 +33,7 @@ func NewSessions(o Options) *Sessions {
 	s := &Sessions{opts: &o, peer: sessionPeer{&o}}
 	s.runner = antientropy.New(antientropy.Options{
 		Store: o.Store, Peer: s.peer, Planner: s, Members: o.Members, StaleHandler: o.Watermarks, Interval: o.Interval,
-		Hints: o.Hints, Streams: o.Streams, Self: o.Self,
+		Hints: o.Hints, RepairLog: o.RepairLog, Streams: o.Streams, Self: o.Self,
 		Budget: o.Budget, Now: o.Clock.WallTime, Rand: o.Rand, Logger: o.Logger,
 	})
 	return s

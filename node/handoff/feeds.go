@@ -5,8 +5,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/hinted"
 	"github.com/starling-db/starling/internal/peerpb"
+	"github.com/starling-db/starling/node/cluster"
+	"github.com/starling-db/starling/node/peers"
+	"github.com/starling-db/starling/node/replica"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -17,64 +21,113 @@ import (
 // Of the hints that are pending during the scan, the first to be delivered has a sibling for another owner, on a node
 // that either reports it or is silent. Its holder therefore adds the item to the backup log again. The hints of a
 // simple outage have no such sibling, and cause no events.
+//
+// If a hint is lost, a repair delivers the write, and adds the item to the log. Anti-entropy also delivers writes after
+// a simple outage, so it treats a repair like a handoff if the target has awaited hints ever since the write. Such a
+// target shows up in every census, as it would with the lost hint.
 
 const (
 	// minLateHintAge is the age from which a hint may belong to such a write. Feeds replay the last 90 seconds anyway,
-	// which leaves room for the time that a write takes to store its hints, and for maxCensusAge.
+	// which leaves room for maxHintDelay and maxCensusAge.
 	minLateHintAge = 30 * time.Second
+	// maxHintDelay is the time that a write may take to store its hints.
+	maxHintDelay = 30 * time.Second
 	// maxCensusAge is how long a hintCensus is used.
 	maxCensusAge = 5 * time.Second
 )
 
-// hintCensus describes the late hints of all nodes. It is immutable.
-type hintCensus struct {
-	expires time.Duration // by the monotonic clock
-	targets []ring.NodeID
-	silent  []ring.NodeID // the nodes that did not answer
+// LateWriteLog adds a write to the backup log again if it reaches an owner after the scan of a change feed may have
+// missed it.
+type LateWriteLog struct {
+	view   *cluster.View
+	peers  *peers.Peers
+	store  *storage.Store
+	clock  *causal.Clock
+	census chan hintCensus // holds the latest one, and serves as its lock
 }
 
-// logIfScansMayHaveMissed must be called after the target has stored h, and before the hint is deleted.
-func (s *Sender) logIfScansMayHaveMissed(ctx context.Context, target ring.NodeID, h hinted.Handoff) {
-	snap := s.view.Snapshot()
+// NewLateWriteLog returns a LateWriteLog.
+func NewLateWriteLog(view *cluster.View, p *peers.Peers, store *storage.Store, clock *causal.Clock) *LateWriteLog {
+	l := &LateWriteLog{view: view, peers: p, store: store, clock: clock, census: make(chan hintCensus, 1)}
+	l.census <- hintCensus{}
+	return l
+}
+
+// hintCensus describes the late hints of all nodes. It is immutable.
+type hintCensus struct {
+	expires      time.Duration             // by the monotonic clock
+	waitingSince map[ring.NodeID]time.Time // the creation of each target's oldest hint
+	silent       []ring.NodeID             // the nodes that did not answer
+}
+
+// othersMayWait reports whether an owner other than target may await a late hint.
+func (c hintCensus) othersMayWait(target ring.NodeID, isOwner func(ring.NodeID) bool) bool {
+	for id := range c.waitingSince {
+		if id != target && isOwner(id) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(c.silent, func(id ring.NodeID) bool { return id != target })
+}
+
+// logHandoff must be called after the target has stored h, and before the hint is deleted.
+func (l *LateWriteLog) logHandoff(ctx context.Context, target ring.NodeID, h hinted.Handoff, ownersChanged bool) {
+	snap := l.view.Snapshot()
 	b, ok := snap.BucketByID(h.Hint.Key.Bucket)
 	isLinearizable := !h.State.Ballot().IsZero() // a majority of the owners has acknowledged such a write
-	if !ok || isLinearizable || !snap.Archiving.Enabled || s.clock.WallTime().Sub(h.Hint.CreatedAt.Time()) < minLateHintAge {
+	if !ok || isLinearizable || !snap.Archiving.Enabled || l.clock.WallTime().Sub(h.Hint.CreatedAt.Time()) < minLateHintAge {
 		return
 	}
-	census, partition := s.recentCensus(ctx), snap.Epoch.PartitionOf(ring.Token(h.Hint.Key.Token))
-	isOther := func(id ring.NodeID) bool { return id != target }
-	isOtherOwner := func(id ring.NodeID) bool { // any target may be a former owner
-		return id != target && (snap.Epoch.IsOwner(partition, b.ReplicationGroup, id) || s.OwnersChanged(h.Hint))
+	partition := snap.Epoch.PartitionOf(ring.Token(h.Hint.Key.Token))
+	isOwner := func(id ring.NodeID) bool { // any target may be a former owner
+		return ownersChanged || snap.Epoch.IsOwner(partition, b.ReplicationGroup, id)
 	}
-	if slices.ContainsFunc(census.silent, isOther) || slices.ContainsFunc(census.targets, isOtherOwner) {
-		s.store.BackupChangeLog().RecordState(h.Hint.Key, h.State.WithoutWatermarks())
+	if l.recentCensus(ctx).othersMayWait(target, isOwner) {
+		l.store.BackupChangeLog().RecordState(h.Hint.Key, h.State.WithoutWatermarks())
+	}
+}
+
+// LogRepair implements antientropy.RepairLog.
+func (l *LateWriteLog) LogRepair(ctx context.Context, target ring.NodeID, m *storage.MergeRequest) {
+	snap := l.view.Snapshot()
+	if !replica.IsLateRepair(snap, l.clock, m) {
+		return
+	}
+	census, partition := l.recentCensus(ctx), snap.Epoch.PartitionOf(ring.Token(m.Key.Token))
+	isOwner := func(id ring.NodeID) bool { return snap.Epoch.IsOwner(partition, m.Group, id) }
+	since, isWaiting := census.waitingSince[target]
+	if !isWaiting || since.Sub(m.OldestRepaired.Time()) > maxHintDelay || census.othersMayWait(target, isOwner) {
+		replica.LogAgain(l.store, m.Key, m.State)
 	}
 }
 
 // recentCensus takes a new census if the last one has expired. Concurrent callers wait for it, which takes at most
 // peers.BroadcastTimeout.
-func (s *Sender) recentCensus(ctx context.Context) hintCensus {
-	census := <-s.census
-	if s.view.MonotonicNow() >= census.expires {
-		census = s.takeCensus(ctx)
+func (l *LateWriteLog) recentCensus(ctx context.Context) hintCensus {
+	census := <-l.census
+	if l.view.MonotonicNow() >= census.expires {
+		census = l.takeCensus(ctx)
 	}
-	s.census <- census
+	l.census <- census
 	return census
 }
 
-func (s *Sender) takeCensus(ctx context.Context) hintCensus {
-	census := hintCensus{expires: s.view.MonotonicNow() + maxCensusAge}
+func (l *LateWriteLog) takeCensus(ctx context.Context) hintCensus {
+	census := hintCensus{expires: l.view.MonotonicNow() + maxCensusAge, waitingSince: make(map[ring.NodeID]time.Time)}
 	add := func(target storage.NodeID, age time.Duration) {
-		if age >= minLateHintAge && !slices.Contains(census.targets, ring.NodeID(target)) {
-			census.targets = append(census.targets, ring.NodeID(target))
+		created := l.clock.WallTime().Add(-age)
+		if since, ok := census.waitingSince[ring.NodeID(target)]; age >= minLateHintAge && (!ok || created.Before(since)) {
+			census.waitingSince[ring.NodeID(target)] = created
 		}
 	}
-	for _, h := range s.store.HintStore().Stats() {
-		add(h.Target, s.clock.WallTime().Sub(h.OldestCreatedAt.Time()))
+	for _, h := range l.store.HintStore().Stats() {
+		if h.OldestCreatedAt != 0 { // the last hint may have been delivered while Stats ran
+			add(h.Target, l.clock.WallTime().Sub(h.OldestCreatedAt.Time()))
+		}
 	}
-	holders, answered := s.view.Snapshot().DataHolders(), map[ring.NodeID]bool{s.view.Self(): true}
+	holders, answered := l.view.Snapshot().DataHolders(), map[ring.NodeID]bool{l.view.Self(): true}
 	req := &peerpb.PeerRequest{Body: &peerpb.PeerRequest_ListHints{ListHints: &peerpb.ListHints{}}}
-	s.peers.Multicast(ctx, s.view, holders, req, func(id ring.NodeID, reply *peerpb.PeerReply) {
+	l.peers.Multicast(ctx, l.view, holders, req, func(id ring.NodeID, reply *peerpb.PeerReply) {
 		answered[id] = true
 		for _, h := range reply.GetListHints().GetHints() {
 			var target storage.NodeID

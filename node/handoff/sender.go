@@ -26,16 +26,12 @@ type Sender struct {
 	view        *cluster.View
 	peers       *peers.Peers
 	coordinator *coordinator.Coordinator
-	store       *storage.Store
-	clock       *causal.Clock
-	census      chan hintCensus // holds the latest one, and serves as its lock
+	lateWrites  *LateWriteLog
 }
 
 // NewSender returns a Sender.
-func NewSender(view *cluster.View, p *peers.Peers, c *coordinator.Coordinator, store *storage.Store, clock *causal.Clock) *Sender {
-	s := &Sender{view: view, peers: p, coordinator: c, store: store, clock: clock, census: make(chan hintCensus, 1)}
-	s.census <- hintCensus{}
-	return s
+func NewSender(view *cluster.View, p *peers.Peers, c *coordinator.Coordinator, lateWrites *LateWriteLog) *Sender {
+	return &Sender{view: view, peers: p, coordinator: c, lateWrites: lateWrites}
 }
 
 // IsLocalOwner reports whether this node is an owner of k. During a rebalance, owners in both the
@@ -56,7 +52,7 @@ func (s *Sender) Send(ctx context.Context, target ring.NodeID, batch []hinted.Ha
 	errs := make([]error, len(batch))
 	send := func(i int) {
 		if errs[i] = s.send(ctx, target, batch[i]); errs[i] == nil {
-			s.logIfScansMayHaveMissed(ctx, target, batch[i])
+			s.lateWrites.logHandoff(ctx, target, batch[i], s.OwnersChanged(batch[i].Hint))
 		}
 	}
 	if slices.ContainsFunc(batch, func(h hinted.Handoff) bool { return s.OwnersChanged(h.Hint) }) {
