@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/starling-db/starling/test/compat/checklist"
 	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/long"
-	"github.com/starling-db/starling/test/proctest"
 )
 
 // isolatedEnv marks the process that isolate starts. Its value is the parent's buildDir.
@@ -30,8 +30,7 @@ const previousImage = "registry.example/starling:previous"
 var previousRelease = release.All[len(release.All)-1]
 
 var buildPrevious = sync.OnceValue(func() error {
-	return errors.Join(previousRelease.ExportSources(repoRoot, buildPath("previous")),
-		proctest.Build(buildPath("previous"), "cmd/starling", buildPath("images/previous")))
+	return checklist.BuildRelease(previousRelease, repoRoot, buildPath("previous"), buildPath("images/previous"))
 })
 
 var buildContainerImages = sync.OnceValue(func() error {

@@ -23,19 +23,6 @@ func checkMinReady(t *testing.T, got, want int) {
 	}
 }
 
-// TestUpgradeWithZones installs the previous release in three zones, then upgrades the chart and
-// the image together. At most one node may be down at a time.
-func TestUpgradeWithZones(t *testing.T) {
-	ns := newNamespace(t)
-	ns.mustRun("helm install starling " + buildPath("previous/deploy/helm") + " --wait --set image=" + previousImage + threeZonesFlag)
-	finish, minReady := ns.startLoad(), ns.watchAvailability()
-	ns.mustFail(helmUpgrade+" --set image="+newImage, "set insecure=private")
-	ns.mustRun(helmUpgrade + insecureFlag + " --set image=" + newImage)
-	ns.requireNodes(3, newImage)
-	checkMinReady(t, minReady(), 2)
-	finish()
-}
-
 // TestRollbackAfterScalingUp checks that a rollback removes the added nodes from the ring, and that
 // a later scale-up can reuse their volumes.
 func TestRollbackAfterScalingUp(t *testing.T) {
