@@ -11,6 +11,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/internal/testcluster/bubble"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
 )
@@ -194,10 +195,12 @@ func TestWatchDoesNotReviveDeletedItems(t *testing.T) {
 // After an hour, the delayed write is no longer in its coordinator's spool.
 func TestWatchDeliversDelayedWritesFromTheArchive(t *testing.T) {
 	long.Test(t)
-	testcluster.Test(t, func(t *testing.T) {
+	t.Parallel()
+	const delay = 65 * time.Minute
+	bubble.TestLasting(t, delay, func(t *testing.T) {
 		d := newPartitionedCluster(t)
 		d.write()
-		time.Sleep(65 * time.Minute)
+		time.Sleep(delay)
 		d.Stop(3) // their reports could cause another takeover
 		d.Stop(4)
 		d.passCheckpoint()
