@@ -185,6 +185,21 @@ func (c *Completion) mayLoseToHeir(v *Version) bool {
 	return v.hasReadMajority() || c.StoredAt != 0 && (c.HasWaited || !v.IsOptimistic())
 }
 
+// Takeovers returns a dot for each completion in which an heir in s has taken over the missed versions. The heir keeps its
+// own dot, so only these dots tell s from the earlier state. A history covers them like those of replaced versions.
+func (s State) Takeovers() (pins []Dot) {
+	for _, id := range s.Marks {
+		pin := Dot{Actor: pinActor(id)}
+		for i := range s.Versions {
+			pin.HLC = max(pin.HLC, s.Versions[i].Past.vectorEntry(pin.Actor))
+		}
+		if pin.HLC != 0 {
+			pins = append(pins, pin)
+		}
+	}
+	return pins
+}
+
 // displacedActor returns the writer ID of the vector entry which says that an heir has taken over an optimistic set.
 func displacedActor(id RequestID) Actor { return pinActor(id) ^ 1 }
 

@@ -39,7 +39,7 @@ func (c *Coordinator) GetWithToken(ctx context.Context, req GetRequest, token *s
 	// The session token must list each observed version that is not known to be on a majority of
 	// the owners, so that later reads can search for it. If the token is too full for that, write
 	// the versions to a majority instead.
-	if !found.StoredOnMajority && !token.HasCapacityFor(req.Item, numVersionsAboveWatermark(found.State)) {
+	if !found.StoredOnMajority && !token.HasCapacityFor(req.Item, sessiontoken.NumEntriesAboveWatermark(found.State)) {
 		if err := c.writeBack(ctx, req, found.State, ring.Majority); err != nil {
 			return result, err
 		}
@@ -59,17 +59,6 @@ func (c *Coordinator) PreReadWithToken(
 	}
 	result, _, err := c.readSatisfyingSession(ctx, req, token)
 	return result, err
-}
-
-// numVersionsAboveWatermark counts the versions of s that are newer than its low watermark. Some owners may
-// not have received those versions yet.
-func numVersionsAboveWatermark(s causal.State) (n int) {
-	for i := range s.Versions {
-		if s.Versions[i].Dot.HLC > s.Floor {
-			n++
-		}
-	}
-	return n
 }
 
 // readSatisfyingSession reads an item at the requested consistency level. If the result may lack a version

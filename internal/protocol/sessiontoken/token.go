@@ -169,7 +169,27 @@ func (t *Token) RecordRead(c ObservedState, asOf causal.HLC) {
 			t.maxObservedHLC = max(t.maxObservedHLC, v.ExpiresAt)
 		}
 	}
-	t.record(c, c.State.Versions)
+	t.record(c, versionsToList(c.State))
+}
+
+// versionsToList returns the versions of s, and a placeholder for each change of s that has created no version.
+func versionsToList(s causal.State) []causal.Version {
+	versions := slices.Clip(s.Versions)
+	for _, pin := range s.Takeovers() {
+		versions = append(versions, causal.Version{Dot: pin})
+	}
+	return versions
+}
+
+// NumEntriesAboveWatermark counts the entries that a read of s adds above its low watermark. Some owners may not have received
+// their versions yet.
+func NumEntriesAboveWatermark(s causal.State) (n int) {
+	for _, v := range versionsToList(s) {
+		if v.Dot.HLC > s.Floor {
+			n++
+		}
+	}
+	return n
 }
 
 // RecordWrite adds the newly written version v to the token. c is the coordinator's state after the

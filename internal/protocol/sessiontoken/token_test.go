@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/ring"
@@ -66,6 +67,48 @@ func TestAcceptsMatchesMerge(t *testing.T) {
 				token.RecordRead(c, 0)
 				seen = c.State
 			}
+		}
+	}
+}
+
+// An heir that takes over the version that an optimistic set has missed keeps its dot.
+func TestTakeoverIsNotUndone(t *testing.T) {
+	const ms = 1_700_000_000_000
+	at := func(d int64) causal.HLC { return causal.NewHLC(ms+d, 0) }
+	write := func(d int64, context causal.Past) causal.Write {
+		id, err := causal.NewRequestID(ms+d, rand.NewChaCha8([32]byte{}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return causal.Write{RequestID: id, Context: context}
+	}
+	old, _ := causal.Mint(causal.Siblings, causal.State{}, 1001, at(0), write(0, causal.Past{}))
+	w := write(5000, causal.Past{})
+	w.Basis = causal.StoredState
+	set, stored := causal.Mint(causal.Siblings, causal.State{}, 1002, at(5000), w)
+	heir, _ := causal.Mint(causal.Siblings, set, 1002, at(5001), write(5001, set.Context()))
+	before := causal.Merge(causal.Siblings, old, heir)
+	completion := causal.Completion{Read: before.Context(), IsProven: true, Stored: stored.Dot, StoredAt: at(5002)}
+	missed, err := completion.Missed(before, w.RequestID, 500*time.Millisecond)
+	after, _ := completion.Complete(before, missed, 1002, at(5003), w)
+	if err != nil || len(before.Versions) != 2 || len(after.Versions) != 1 {
+		t.Fatalf("the completion has turned %v into %v: %v", before, after, err)
+	}
+
+	var token Token
+	token.RecordRead(ObservedState{State: after}, 0)
+	if n := NumEntriesAboveWatermark(after); n != len(token.entries) {
+		t.Errorf("the read has added %d entries, not %d", len(token.entries), n)
+	}
+	// This write replaces the heir on a replica that has missed the completion.
+	unaware, _ := causal.Mint(causal.Siblings, before, 1003, at(5004), write(5004, heir.Context()))
+	aware, _ := causal.Mint(causal.Siblings, after, 1002, at(5004), write(5004, heir.Context()))
+	for name, s := range map[string]causal.State{"before": before, "after": after, "unaware": unaware, "aware": aware} {
+		if got, want := token.IsSatisfiedBy(ObservedState{State: s}), !s.Has(old.Versions[0].Dot); got != want {
+			t.Errorf("the token accepts the state %q: %t, want %t", name, got, want)
+		}
+		if !token.IsSatisfiedBy(ObservedState{State: causal.Merge(causal.Siblings, s, after)}) {
+			t.Errorf("the token rejects the repaired state %q", name)
 		}
 	}
 }
