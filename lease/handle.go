@@ -14,6 +14,9 @@ const (
 	// defaultMaxClockOffset is the assumed maximum clock offset between nodes, unless the cluster
 	// reports a larger maximum.
 	defaultMaxClockOffset = 500 * time.Millisecond
+	// expiryMargin is how much longer than its TTL a lease is stored. Because clocks differ, the lease can
+	// expire earlier on a node than the holder expects, by up to twice the maximum clock offset.
+	expiryMargin = 2 * defaultMaxClockOffset
 	// retryDelay is the delay before retrying a call that failed despite the client's own retries.
 	retryDelay = 500 * time.Millisecond
 )
@@ -54,15 +57,13 @@ func writeUntilOutcomeKnown(
 	return w, sent, err
 }
 
-// put writes the lease if condition holds, and returns i updated with the new version and
-// expiration times. Because clocks differ, the lease can expire earlier on a node than the holder
-// expects, by up to twice the maximum clock offset. The stored TTL is therefore longer than i.TTL
-// by that margin.
-func (s *leaseStore) put(ctx context.Context, i Info, condition client.CallOption) (Info, error) {
-	margin, value := 2*defaultMaxClockOffset, i.encode()
+// put writes the lease, and returns i updated with the new version and expiration times. opts must include
+// a condition.
+func (s *leaseStore) put(ctx context.Context, i Info, opts ...client.CallOption) (Info, error) {
+	value := i.encode()
 	w, sent, err := writeUntilOutcomeKnown(ctx, func(opts ...client.CallOption) (*client.Written, error) {
 		return s.client.Put(ctx, s.bucket, s.key(), value, opts...)
-	}, condition, client.TTL(i.TTL+margin))
+	}, append(opts, client.TTL(i.wantedLifetime()))...)
 	if err != nil {
 		return i, err
 	}
@@ -76,7 +77,7 @@ func (s *leaseStore) put(ctx context.Context, i Info, condition client.CallOptio
 		i.Since = w.Dot.HLC.Time()
 	}
 	i.dot, i.stored, i.Expires = w.Dot, string(value), w.Expires
-	i.Until = sent.Add(i.TTL - max(0, 2*w.ClockOffset()-margin))
+	i.Until = sent.Add(i.TTL - max(0, 2*w.ClockOffset()-expiryMargin))
 	return i, nil
 }
 

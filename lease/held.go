@@ -115,7 +115,7 @@ func (h *Held) keepAlive() {
 	next := time.Until(info.Until) - info.TTL*2/3
 	for workers.Sleep(h.ctx, next) {
 		ctx, cancel := context.WithDeadline(h.ctx, info.Until)
-		renewed, err := h.store.renew(ctx, info)
+		renewed, err := h.store.renew(ctx, info, func(i *Info) { i.TTL, i.Label = info.TTL, info.Label })
 		cancel()
 		switch {
 		case err == nil:

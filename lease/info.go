@@ -44,6 +44,15 @@ func (i *Info) encode() []byte {
 	return value
 }
 
+// wantedLifetime returns the item's TTL for the lease's TTL. Like a node, it rounds up to a millisecond.
+func (i *Info) wantedLifetime() time.Duration {
+	return (i.TTL + expiryMargin + time.Millisecond - 1).Truncate(time.Millisecond)
+}
+
+// storedLifetime returns the time from the write of the item's version to its expiration, by the cluster's clock.
+// It is negative if the version never expires.
+func (i *Info) storedLifetime() time.Duration { return i.Expires.Sub(i.dot.HLC.Time()) }
+
 // releaseCondition holds while the lease is unchanged. Nodes recognize a release by the value in its
 // condition. Only a value that this package wrote is unique to its holder.
 func (i *Info) releaseCondition() client.CallOption {

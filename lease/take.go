@@ -62,7 +62,7 @@ func (s *leaseStore) acquire(ctx context.Context) (Info, error) {
 		case conflict && holder == nil, errors.Is(err, ErrLost):
 			continue // the lease has already become free again
 		case conflict && holder.Holder == wanted.Holder: // an earlier attempt with an unknown outcome succeeded
-			if got, err = s.renew(ctx, *holder); err == nil {
+			if got, err = s.renew(ctx, *holder, func(*Info) {}); err == nil {
 				return got, nil
 			}
 			if errors.Is(err, ErrLost) {
@@ -132,7 +132,7 @@ func (s *leaseStore) waitUntilFree(ctx context.Context, known client.Dot) error 
 // [ErrLost] if the lease is free or has another holder.
 //
 // Supported options: [Bucket], [OnExtended], [TTL] and [Label]. The last two replace the lease's
-// current settings.
+// current settings. A renewal never moves the expiration earlier, even with a shorter TTL.
 func Renew(ctx context.Context, c *client.Client, name string, token uint64, opts ...Option) (Info, error) {
 	s, err := newLeaseStore(c, name, opts)
 	if err != nil {
@@ -145,33 +145,54 @@ func Renew(ctx context.Context, c *client.Client, name string, token uint64, opt
 	if err != nil {
 		return Info{}, err
 	}
-	if s.ttlSet || i.TTL == 0 {
-		i.TTL = s.ttl
-	}
-	if s.labelSet {
-		i.Label = s.label
-	}
-	renewed, err := s.renew(ctx, *i)
+	renewed, err := s.renew(ctx, *i, func(i *Info) {
+		if s.ttlSet || i.TTL == 0 {
+			i.TTL = s.ttl
+		}
+		if s.labelSet {
+			i.Label = s.label
+		}
+	})
 	if err == nil {
 		s.notifyExtended(renewed.Until)
 	}
 	return renewed, err
 }
 
-func (s *leaseStore) renew(ctx context.Context, i Info) (Info, error) {
+// renew extends the lease whose last known version is i. Before each write, it calls configure to change the
+// stored TTL and label.
+//
+// The expiration never moves earlier. This call may have been delayed, and the holder may rely on the result of
+// another renewal with a longer TTL.
+func (s *leaseStore) renew(ctx context.Context, i Info, configure func(*Info)) (Info, error) {
+	hasWritten := false
 	for {
+		configure(&i)
+		// The write gets a later timestamp than the version that it replaces, so only a shorter lifetime can
+		// move the expiration earlier. Whether it would depends on the cluster's clock, which a write that
+		// keeps the expiration reveals.
+		opts := []client.CallOption{client.IfVersion(i.dot)}
+		keepsExpiration := i.storedLifetime() > i.wantedLifetime()
+		if keepsExpiration {
+			opts = append(opts, client.KeepTTL())
+		}
 		// After a lost reply, put retries with the same request ID until that ID expires. A later
 		// renewal has a new ID, and fails its condition if the earlier write took effect. The holder
 		// then continues with the version that the failure reports.
-		renewed, err := s.put(ctx, i, client.IfVersion(i.dot))
+		renewed, err := s.put(ctx, i, opts...)
 		current, conflict := s.holderFromConflict(err)
 		switch {
+		case err == nil && keepsExpiration && renewed.storedLifetime() < renewed.wantedLifetime():
+			i, hasWritten = renewed, true // the kept expiration is too early, so a second write extends it
+		case err != nil && !conflict && hasWritten:
+			return i, fmt.Errorf("%w: the lease has its new settings, but extending it failed: %w", client.ErrOutcomeUnknown, err)
 		case !conflict:
 			return renewed, err
 		case current == nil || current.Holder != i.Holder || current.Token != i.Token:
 			return i, &LostError{Name: s.name, Now: current}
+		default:
+			i = *current // another renewal has taken effect, or an earlier one whose reply was lost
 		}
-		i.dot = current.dot // an earlier renewal took effect, and its reply was lost
 	}
 }
 

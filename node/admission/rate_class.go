@@ -18,7 +18,8 @@ func isLeaseRequest(req any) bool {
 		if r.GetDelete() {
 			return leaseitem.IsValue(r.GetCondition().GetValue())
 		}
-		return r.GetCondition() != nil && r.GetTtl().GetMs() > 0 && leaseitem.IsValue(r.GetPut())
+		hasTTL := r.GetTtl().GetMs() > 0 || r.GetTtl().GetKeep().GetMs() > 0
+		return r.GetCondition() != nil && hasTTL && leaseitem.IsValue(r.GetPut())
 	case *pb.WaitChangeRequest:
 		return r.GetBucket() == leaseitem.DefaultBucket || r.GetKnown().GetActor() == leaseitem.ReadActor
 	case *pb.GetRequest, *pb.OwnRequest:

@@ -140,6 +140,7 @@ func TestLeaseSurvivesBulkWork(t *testing.T) {
 		}
 		wantOK(t, "the held lease", context.Cause(held.Context()))
 		wantOK(t, "renewing by token", errOf(lease.Renew(ctx, app, "job", taken.Token)))
+		wantOK(t, "shortening the TTL", errOf(lease.Renew(ctx, app, "job", taken.Token, lease.TTL(10*time.Second))))
 		wantOK(t, "releasing", held.Release())
 	})
 }
