@@ -84,20 +84,25 @@ func TestUndoOfTransactionThatStaysLockedInOtherBucket(t *testing.T) {
 	}
 }
 
+// makeUnrecoverableSecond returns a time for which the archive lacks the value of item x in bucket a. The true value
+// is "1", but the archive holds only a Paxos proposal that overwrites it. That proposal is rejected after a
+// transaction has written "2".
+func (b *txnBackupCluster) makeUnrecoverableSecond() time.Time {
+	first, rejected := b.firstWriteState([]byte("1")), b.requestID(time.Now())
+	b.acceptProposal("a", "x", causal.ApplyRegisterWrite(first, nextDot(), causal.Write{RequestID: rejected}, 0))
+	ambiguous := b.awaitNextSecond()
+	lock := &causal.Lock{Attempt: b.requestID(time.Now()), Pending: &causal.PendingWrite{Value: []byte("2")}}
+	later := causal.ApplyLock(causal.AcquireLock(first, nextDot(), lock), nextDot())
+	b.acceptProposal("a", "x", causal.RecordRejection(later, nextDot(), rejected))
+	return ambiguous
+}
+
 func TestUndoFailsAtUnrecoverableSecond(t *testing.T) {
 	withTxnBackupCluster(t, 1, func(b *txnBackupCluster) {
 		before := b.awaitNextSecond()
 		b.startStalledTxn(transaction.StepAllLocked, b.item("a", "y").Add(1))()
-		// Create a point in time for which the backup archive lacks the value of item
-		// x. The true value is "1", but the archive holds only a Paxos proposal that overwrites it
-		// and is later rejected. An undo that starts or ends at that time needs the value, so it
-		// must fail.
-		first, rejected := b.firstWriteState([]byte("1")), b.requestID(time.Now())
-		b.acceptProposal("a", "x", causal.ApplyRegisterWrite(first, nextDot(), causal.Write{RequestID: rejected}, 0))
-		ambiguous := b.awaitNextSecond()
-		lock := &causal.Lock{Attempt: b.requestID(time.Now()), Pending: &causal.PendingWrite{Value: []byte("2")}}
-		later := causal.ApplyLock(causal.AcquireLock(first, nextDot(), lock), nextDot())
-		b.acceptProposal("a", "x", causal.RecordRejection(later, nextDot(), rejected))
+		// An undo that starts or ends at this time needs the value, so it must fail.
+		ambiguous := b.makeUnrecoverableSecond()
 		after := b.awaitNextSecond()
 		time.Sleep(10 * time.Second)
 

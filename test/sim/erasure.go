@@ -27,6 +27,8 @@ const (
 	numErasureGroups = 3
 	// maxMidRunErasures keeps the erasures below a node's limit.
 	maxMidRunErasures = 5
+
+	laterValuesFound = "resumed erasure found later values"
 )
 
 // erasedWrite is a write of the erasure workload.
@@ -42,9 +44,12 @@ type simErasure struct {
 	task string
 }
 
+func (e *simErasure) selects(w erasedWrite) bool {
+	return w.partition == string(e.Partition) || e.Prefix != nil && strings.HasPrefix(w.partition, string(e.Prefix))
+}
+
 func (e *simErasure) covers(w erasedWrite) bool {
-	isSelected := w.partition == string(e.Partition) || e.Prefix != nil && strings.HasPrefix(w.partition, string(e.Prefix))
-	return isSelected && !w.timestamp.IsZero() && w.timestamp.Before(e.Cutoff)
+	return e.selects(w) && !w.timestamp.IsZero() && w.timestamp.Before(e.Cutoff)
 }
 
 type erasureWorkload struct {
@@ -128,9 +133,11 @@ func (r *run) finishErasure(db *client.Client, e *simErasure) error {
 	var last client.Task
 	wait := func(id string) bool {
 		_, _ = db.WaitTask(ctx, id, func(t *client.Task) { last = *t }) // last has the outcome
-		// A resumed erasure of linearizable items erases everything up to its cutoff, but fails if it finds later values.
-		hasLaterValues := r.erasures.policy == client.ConflictLinearizable && id != e.task && last.Counter("spared").Done > 0
-		return last.State == client.TaskDone || last.State == client.TaskFailed && hasLaterValues
+		if r.erasures.excusesFailure(e, &last) {
+			r.coverage.Excuse(erasureChecker, laterValuesFound, 1)
+			return true
+		}
+		return last.State == client.TaskDone
 	}
 	if wait(e.task) {
 		return nil
@@ -141,6 +148,20 @@ func (r *run) finishErasure(db *client.Client, e *simErasure) error {
 		return fmt.Errorf("task %s is %v, and awaits %v: %s (%v)", last.ID, last.State, last.Awaiting, last.Error, err)
 	}
 	return nil
+}
+
+// excusesFailure reports whether t has resumed e, and has failed for the one reason that the manual allows: it has found
+// linearizable values from after its cutoff. The workload must have sent such a value. The earlier values must be gone
+// nevertheless, which judgeErased checks.
+func (w *erasureWorkload) excusesFailure(e *simErasure, t *client.Task) bool {
+	hasLaterWrite := false
+	for _, write := range w.writes {
+		hasLaterWrite = hasLaterWrite || e.selects(write) && !e.covers(write)
+	}
+	// A task also has this counter if it has passed that check, and has failed afterward.
+	reportsLaterValues := t.Counter("spared").Done > 0 && strings.Contains(t.Error, "after the cutoff")
+	return w.policy == client.ConflictLinearizable && t.ID != e.task && t.State == client.TaskFailed &&
+		reportsLaterValues && hasLaterWrite
 }
 
 // checkErasures finishes the erasures, and searches for their values.

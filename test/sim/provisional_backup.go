@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/starling-db/starling/internal/backup/restore"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/check/transactions"
 )
@@ -136,20 +134,17 @@ func (r *run) restoreProvisionally(bucket string, at time.Time) (restoredBucket,
 }
 
 func (r *run) checkProvisionalBalances(at time.Time) error {
+	var all []restoredBucket
 	for _, name := range transactions.Buckets {
 		restored, err := r.restoreProvisionally(name, at)
 		if err != nil {
 			return err
 		}
-		if slices.Contains(restored.GetRestoreMissing(), restore.LaterStateNotice) {
-			r.coverage.Excuse(restoreChecker, "partial transaction reported", 1)
-			return nil
-		}
+		all = append(all, restored)
 	}
 	accounts, total, err := r.transactions.RestoredBalances(context.Background(), "restored-")
-	if err == nil && total != 0 {
-		err = fmt.Errorf("the %d balances restored to %v add up to %d, want 0", accounts, at, total)
+	if err == nil {
+		r.judgeRestoredTotal(all, accounts, total)
 	}
-	r.coverage.Judge(restoreChecker, min(accounts, 1))
 	return err
 }

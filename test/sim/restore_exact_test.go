@@ -16,13 +16,18 @@ import (
 // newArchivedCluster starts a scripted cluster, and waits for its first full backup.
 func newArchivedCluster(t *testing.T, spare int) (*scriptedCluster, *run) {
 	s := newScriptedCluster(t, spare, nil, func(*cluster) {})
-	r := &run{
-		plan: s.plan, c: s.c, trace: s.c.trace, result: new(Result), coverage: new(history.Coverage),
-		in: newInjector(s.c, s.plan, s.c.trace, s.itemPlacement),
+	return s, s.enableBackups()
+}
+
+// enableBackups waits for the first full backup, and returns a run whose checkers can examine the cluster.
+func (r *scriptedCluster) enableBackups() *run {
+	out := &run{
+		plan: r.plan, c: r.c, trace: r.c.trace, result: new(Result), coverage: new(history.Coverage),
+		in: newInjector(r.c, r.plan, r.c.trace, r.itemPlacement),
 	}
-	s.must(r.enableArchive())
+	r.must(out.enableArchive())
 	time.Sleep(20 * time.Second)
-	return s, r
+	return out
 }
 
 // wantExact checks the seconds strictly between two times.

@@ -11,6 +11,8 @@ import (
 	"github.com/starling-db/starling/test/check/transactions"
 )
 
+const partialTransactionReported = "partial transaction reported"
+
 // restoreTransactions restores both transaction buckets to the same random second, among those that
 // can be restored exactly. The restored balances must add up to zero.
 func (r *run) restoreTransactions() {
@@ -24,40 +26,63 @@ func (r *run) restoreTransactions() {
 		return
 	}
 	r.trace.add(clientHost, "restore the transactions to %v", at)
-	hasLaterState := false
+	var all []restoredBucket
 	for _, name := range transactions.Buckets {
 		restored, err := r.restoreBucket(name, at)
 		if err != nil {
 			r.addViolation("restore bucket %s at %v: %v", name, at, err)
 			return
 		}
-		hasLaterState = hasLaterState || slices.Contains(restored.GetRestoreMissing(), restore.LaterStateNotice)
+		all = append(all, restored)
+	}
+	accounts, total, err := r.transactions.RestoredBalances(context.Background(), "restored-")
+	if err != nil {
+		r.addViolation("read the restored accounts: %v", err)
+		return
+	}
+	if !r.judgeRestoredTotal(all, accounts, total) {
+		return
 	}
 	stats := &r.result.Stats.Transactions
-	switch accounts, total, err := r.transactions.RestoredBalances(context.Background(), "restored-"); {
-	case err != nil:
-		r.addViolation("read the restored accounts: %v", err)
-	case total != 0 && hasLaterState:
-		stats.PartialRestores++
-		r.coverage.Excuse(restoreChecker, "partial transaction reported", 1)
+	stats.CheckedRestores++
+	if at.Before(r.workloadEnd) {
+		r.coverage.Reach(pathRestoreMidRun, 1)
+	}
+	kind := locks.classify(at)
+	if kind == halfApplied {
+		stats.RestoredHalfApplied++
+	}
+	if kind != noPendingWrite {
+		stats.RestoresWithLocks++
+	}
+}
+
+// judgeRestoredTotal checks the sum of the balances in buckets that were restored to one time. It returns true if they
+// have accounts, whose sum is right.
+func (r *run) judgeRestoredTotal(restored []restoredBucket, accounts int, total int64) bool {
+	switch {
+	case total != 0 && slices.ContainsFunc(restored, r.hasLaterState):
+		r.result.Stats.Transactions.PartialRestores++
+		r.coverage.Excuse(restoreChecker, partialTransactionReported, 1)
 	case total != 0:
-		r.addViolation("the balances restored to %v add up to %d, want 0", at, total)
+		r.addViolation("the %d balances restored to %v add up to %d, want 0", accounts, restored[0].at, total)
 	case accounts == 0:
 		r.coverage.Excuse(restoreChecker, "no account yet", 1)
 	default:
-		stats.CheckedRestores++
 		r.coverage.Judge(restoreChecker, 1)
-		if at.Before(r.workloadEnd) {
-			r.coverage.Reach(pathRestoreMidRun, 1)
-		}
-		kind := locks.classify(at)
-		if kind == halfApplied {
-			stats.RestoredHalfApplied++
-		}
-		if kind != noPendingWrite {
-			stats.RestoresWithLocks++
-		}
+		return true
 	}
+	return false
+}
+
+// hasLaterState reports whether the manual lets b contain part of a transaction: its restore has warned of a later state,
+// and its time is inexact. The time was exact when the restore began, but the evidence can reach the archive afterward.
+func (r *run) hasLaterState(b restoredBucket) bool {
+	if !slices.Contains(b.GetRestoreMissing(), restore.LaterStateNotice) {
+		return false
+	}
+	next, err := r.planRestore(b.source, b.at)
+	return err == nil && next.After(b.at)
 }
 
 // restoreCandidates returns the seconds at which clients were active, in random order. In most
