@@ -30,7 +30,7 @@ func (n *Node) openAdmin() {
 		Peers: n.peers, EpochConsensus: n.epochConsensus, Topology: n.topology, RangeStreamer: n.rangeStreamer,
 		RepairSessions: n.repairSessions, WatermarkRounds: n.watermarkRounds, Watermarks: n.watermarks,
 		Backup: n.backup, ReplicationLag: n.replicationLag, DrainStream: n.drainStream,
-		Undo: undoRunner, Eraser: n.kv,
+		Undo: undoRunner, Eraser: n.kv, TableKeys: n.kv,
 		Access: n.accessControl, Keys: n.sharedKeys, ExposurePolicy: n.exposurePolicy, Certs: n.tls.certs,
 		DataKeyFingerprint: n.dataKeyFingerprint, Issuers: n.issuers,
 	})

@@ -13,6 +13,12 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
+// TableKeyChecker refuses text in place of the number keys of a DynamoDB table, which would select nothing.
+type TableKeyChecker interface {
+	CheckNumberKeys(ctx context.Context, b *metadata.Bucket, partitionKey, sortKey []byte) error
+	CheckArchivedPrefix(ctx context.Context, b *pb.Bucket, prefix []byte) error
+}
+
 // RestoreBucket starts or previews the restore of one bucket, or cancels it.
 func (s *backupHandler) RestoreBucket(
 	ctx context.Context, req *pb.RestoreBucketRequest,
@@ -53,6 +59,9 @@ func (s *backupHandler) RestoreBucket(
 	p, err := s.backup.Planner.Plan(ctx, req)
 	if err != nil {
 		return nil, archiveRPCError(err)
+	}
+	if err := s.tableKeys.CheckArchivedPrefix(ctx, p.Bucket, req.GetPrefix()); err != nil {
+		return nil, err
 	}
 	out, err := s.previewRestore(ctx, p, req.GetTo(), target)
 	if err == nil && exists {

@@ -114,6 +114,7 @@ type Options struct {
 	Backup          *backup.Service
 	Undo            *undo.Runner // runs the tasks that revert a bucket's writes in a time window
 	Eraser          ItemEraser
+	TableKeys       TableKeyChecker
 
 	// Security. Certs is nil if the node has no certificates.
 	Access         *security.Access
@@ -165,12 +166,12 @@ func New(o Options) *Service {
 	s.backupHandler = &backupHandler{
 		cfg: o.Config, log: o.Log, metadataManager: o.Metadata, buckets: o.Buckets, backup: o.Backup, access: o.Access,
 		bucketHandler: s.bucketHandler, securityHandler: s.securityHandler,
-		topologyHandler: s.topologyHandler,
+		topologyHandler: s.topologyHandler, tableKeys: o.TableKeys,
 	}
 	s.taskHandler = &taskHandler{
 		cfg: o.Config, self: o.View.Self(), log: o.Log, stopping: o.Stopping, clock: o.Clock,
 		tasks: o.Tasks, metadataManager: o.Metadata, view: o.View, buckets: o.Buckets, detector: o.Detector,
-		peers: o.Peers, repairSessions: o.RepairSessions, backup: o.Backup, undoRunner: o.Undo,
+		peers: o.Peers, repairSessions: o.RepairSessions, backup: o.Backup, undoRunner: o.Undo, tableKeys: o.TableKeys,
 	}
 	s.erasureHandler = &erasureHandler{
 		taskHandler: s.taskHandler, items: o.Eraser, admission: o.Admission, store: o.Store, watermarkRounds: o.WatermarkRounds,

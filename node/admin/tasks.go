@@ -47,6 +47,7 @@ type taskHandler struct {
 	repairSessions  *repair.Sessions
 	backup          *backup.Service
 	undoRunner      *undo.Runner
+	tableKeys       TableKeyChecker
 
 	// undoMu is held from the check for a conflicting undo task until the new one has started, so
 	// that two requests cannot both pass the check.

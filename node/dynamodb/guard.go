@@ -119,23 +119,7 @@ func (v *validator) CheckRange(b *metadata.Bucket, partitionKey []byte, bounds .
 	if err != nil {
 		return err
 	}
-	for _, bound := range bounds {
-		if err := checkNumberEncoded(s.Key.Sort, bound); err != nil {
-			return err
-		}
-	}
-	return checkNumberEncoded(s.Key.Partition, partitionKey)
-}
-
-// checkNumberEncoded refuses text in place of a number key, whose encoding begins with a control character.
-func checkNumberEncoded(attributes []table.Attribute, key []byte) error {
-	isNumber := len(attributes) > 0 && attributes[0].Type == attr.Number
-	isText := len(key) > 0 && ' ' <= key[0] && key[0] <= '~'
-	if isNumber && isText {
-		return fmt.Errorf("key attribute %q requires the binary encoding of a number, got text; use the DynamoDB API",
-			attributes[0].Name)
-	}
-	return nil
+	return s.CheckNumbersEncoded(partitionKey, bounds...)
 }
 
 // NormalizeItem accepts an invalid index key, which only keeps the item out of that index. An item that

@@ -11,7 +11,6 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
-	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/protocol/callopts"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/admission"
@@ -89,12 +88,14 @@ func (s *Service) tryBatchedRead(ctx context.Context, req *pb.BatchGetRequest) [
 		return out
 	}
 	first, err := s.parseGet(ctx, &pb.GetRequest{Bucket: req.GetBucket(), Key: keys[0], Options: req.GetOptions()})
-	bucket, items := &metadata.Bucket{ID: first.Item.Bucket}, make([]causal.ItemKey, len(keys))
-	for i := 0; i < len(keys) && err == nil; i++ {
-		items[i], err = ParseItemKey(bucket, keys[i])
-	}
 	if err != nil {
 		return out
+	}
+	bucket, items := first.bucket, make([]causal.ItemKey, len(keys))
+	for i, key := range keys {
+		if items[i], err = ParseItemKey(bucket, key); err != nil {
+			return out
+		}
 	}
 	results := s.coordinator.GetBatch(ctx, coordinator.GetBatchRequest{
 		Bucket: bucket.ID, Group: first.Group, R: first.R, Policy: first.Policy, Items: items, MayHedge: true,
@@ -102,8 +103,10 @@ func (s *Service) tryBatchedRead(ctx context.Context, req *pb.BatchGetRequest) [
 	for i := range results {
 		if results[i].OK {
 			recordItemRead(ctx, results[i].State)
+			get := first
+			get.Item, get.errIfAbsent = items[i], s.tables.errIfAbsent(ctx, bucket, items[i])
 			// After an error, the entry stays nil, and the single-item path reports the error.
-			out[i], _ = s.getResponse(first.Policy, items[i], &results[i].GetResult, nil)
+			out[i], _ = s.getResponse(get, &results[i].GetResult, nil)
 		}
 	}
 	return out

@@ -26,7 +26,7 @@ func (s *Service) CheckErasure(ctx context.Context, b *metadata.Bucket, selectio
 	if _, err := ParseItemKey(b, &pb.ItemKey{PartitionKey: selection.Key}); err != nil {
 		return err
 	}
-	return s.tables.checkRange(ctx, b, &pb.QueryRequest{PartitionKey: selection.Key})
+	return s.CheckNumberKeys(ctx, b, selection.Key, nil)
 }
 
 // ErasePage deletes the erased versions in one page of items. The counts are valid even after an error, which

@@ -113,16 +113,28 @@ type historyStream struct {
 	replies   chan *pb.HistoryResponse
 	pacing    chan struct{} // a lock
 	bytesRead atomic.Int64
+
+	// errIfAbsent ends the history, unless the key is valid in one of the buckets that had the name, or has had a value.
+	errIfAbsent error
+	isKeyKnown  bool
 }
 
 func (h *historyStream) Authorize(b *pb.Bucket, isForeign bool) error {
-	key, _ := h.Key(b) // prefix grants apply to the stored key; the query reports an error after this check
+	key, _ := h.storedKey(b) // prefix grants apply to the stored key; the query reports an error after this check
 	return h.s.gate.CheckAccess(h.ctx, auth.ArchiveReadMethod, auth.ArchiveReadRequest{
 		Bucket: b.GetName(), BucketID: b.GetId(), Partition: key.GetPartitionKey(), IsForeign: isForeign,
 	})
 }
 
 func (h *historyStream) Key(b *pb.Bucket) (*pb.ItemKey, error) {
+	key, err := h.storedKey(b)
+	item := causal.ItemKey{Partition: key.GetPartitionKey(), Sort: key.GetSortKey()}
+	h.errIfAbsent = h.s.tables.errIfAbsent(h.ctx, archivedTable(b), item)
+	h.isKeyKnown = h.isKeyKnown || h.errIfAbsent == nil
+	return key, err
+}
+
+func (h *historyStream) storedKey(b *pb.Bucket) (*pb.ItemKey, error) {
 	key := h.req.GetKey()
 	if !h.req.GetDecimalKeys() || !metadata.IsTableSchema(string(b.GetSchema())) {
 		return key, nil
@@ -169,6 +181,7 @@ func (h *historyStream) Change(c restore.ItemChange) error {
 			return err
 		}
 	}
+	h.isKeyKnown = h.isKeyKnown || c.State.LiveAt(c.At.Next())
 	return h.send(&pb.HistoryResponse{Entry: &pb.HistoryEntry{
 		Change: c.Kind, TimeMs: c.Time.Millis(), AtMs: c.At.Next().Millis(),
 		Versions: visibleVersionsAt(c.State, c.At.Next()), BucketId: c.BucketID, Uncertain: c.Uncertain,
@@ -176,6 +189,9 @@ func (h *historyStream) Change(c restore.ItemChange) error {
 }
 
 func (h *historyStream) Done(last causal.HLC) error {
+	if h.errIfAbsent != nil && !h.isKeyKnown {
+		return h.errIfAbsent
+	}
 	return h.send(&pb.HistoryResponse{UntilMs: last.Next().Millis()})
 }
 

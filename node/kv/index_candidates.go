@@ -12,6 +12,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/protocol/callopts"
 	"github.com/starling-db/starling/internal/protocol/index"
 	"github.com/starling-db/starling/node/admission"
@@ -150,6 +151,9 @@ func (q *indexQuery) readBatch(ctx context.Context, entries [][]byte) (examined 
 	}
 	if len(req.Keys) == 0 {
 		return len(entries), nil
+	}
+	if isGuarded(ctx, q.bucket) { // a stale entry can have the key of an invalid item
+		ctx = metadata.WithTableAccess(ctx)
 	}
 	batch, err := q.kv.BatchGet(ctx, req)
 	if err != nil {

@@ -37,6 +37,9 @@ func (s *Service) Scan(req *pb.ScanRequest, stream grpc.ServerStreamingServer[pb
 	if err != nil {
 		return err
 	}
+	if err := s.CheckNumberKeys(ctx, b, req.GetPrefix(), nil); err != nil {
+		return err
+	}
 	read, err := s.newRangeRead(b, req.GetOptions())
 	if err != nil {
 		return err

@@ -4,11 +4,16 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"slices"
+	"strings"
+
+	grpcmetadata "google.golang.org/grpc/metadata"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/transport/frames"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -148,10 +153,55 @@ func (g tableGuard) checkKey(ctx context.Context, w *write) error {
 
 // checkRange refuses a range that would select the wrong items because its numbers are not encoded.
 func (g tableGuard) checkRange(ctx context.Context, b *metadata.Bucket, r *pb.QueryRequest) error {
-	if g.validator == nil || !isGuarded(ctx, b) || archive.IsDrillMarker(r.GetPartitionKey()) {
+	if !isGuarded(ctx, b) {
 		return nil
 	}
-	return tableRefusal(b, g.validator.CheckRange(b, r.GetPartitionKey(), r.GetFrom(), r.GetTo(), r.GetPrefix()))
+	return g.checkEncoded(b, r.GetPartitionKey(), r.GetFrom(), r.GetTo(), r.GetPrefix())
+}
+
+func (g tableGuard) checkEncoded(b *metadata.Bucket, partitionKey []byte, sortKeys ...[]byte) error {
+	if g.validator == nil || archive.IsDrillMarker(partitionKey) {
+		return nil
+	}
+	return tableRefusal(b, g.validator.CheckRange(b, partitionKey, sortKeys...))
+}
+
+// CheckNumberKeys refuses a native request that selects items of a table by text in place of a number key. The keys
+// may be prefixes, or empty.
+func (s *Service) CheckNumberKeys(ctx context.Context, b *metadata.Bucket, partitionKey, sortKey []byte) error {
+	if !isGuarded(ctx, b) || len(partitionKey) == 0 {
+		return nil
+	}
+	return s.tables.checkEncoded(b, partitionKey, sortKey)
+}
+
+// CheckArchivedPrefix is like CheckNumberKeys for a prefix of the partition keys of an archived bucket.
+func (s *Service) CheckArchivedPrefix(ctx context.Context, b *pb.Bucket, prefix []byte) error {
+	return s.CheckNumberKeys(ctx, archivedTable(b), prefix, nil)
+}
+
+// archivedTable returns the fields of an archived bucket that the checks of keys need.
+func archivedTable(b *pb.Bucket) *metadata.Bucket {
+	schema := string(b.GetSchema())
+	isTable := b.GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_LINEAR && metadata.IsTableSchema(schema)
+	return &metadata.Bucket{Name: b.GetName(), Schema: schema, IsTable: isTable}
+}
+
+// errIfAbsent returns the error with which a read must fail if it finds no value, or nil. A key with text in place of
+// a number misses the intended item, but an invalid item that is stored under that key must remain readable.
+func (g tableGuard) errIfAbsent(ctx context.Context, b *metadata.Bucket, key causal.ItemKey) error {
+	err := g.s.CheckNumberKeys(ctx, b, key.Partition, key.Sort)
+	if err != nil && isClientOfRelease08(ctx) {
+		return nil // its command delete gets the text key first, and gives up if that fails
+	}
+	return err
+}
+
+// isClientOfRelease08 recognizes the Go client of 0.8, which sends the cluster's ID but has gRPC's default user agent.
+func isClientOfRelease08(ctx context.Context) bool {
+	isDefault := func(agent string) bool { return strings.HasPrefix(agent, "grpc-go/") }
+	return len(grpcmetadata.ValueFromIncomingContext(ctx, frames.ClusterHeader)) > 0 &&
+		slices.ContainsFunc(grpcmetadata.ValueFromIncomingContext(ctx, "user-agent"), isDefault)
 }
 
 func (g tableGuard) checkRangeDelete(ctx context.Context, b *metadata.Bucket, r *pb.QueryRequest) error {

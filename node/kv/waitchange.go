@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -44,6 +45,12 @@ func (s *Service) WaitChange(ctx context.Context, req *pb.WaitChangeRequest) (*p
 	item, err := ParseItemKey(b, req.GetKey())
 	if err != nil {
 		return nil, err
+	}
+	// A caller that knows a version learns of its deletion. Any other would wait for an item that no client can write.
+	if errIfAbsent := s.tables.errIfAbsent(ctx, b, item); errIfAbsent != nil && req.GetKnown().GetHlc() == 0 {
+		if polled, err := s.pollItem(b.Name, item); err != nil || polled.current == nil {
+			return nil, cmp.Or(err, errIfAbsent)
+		}
 	}
 	wait, cancel := context.WithTimeout(ctx, maxWaitChangeDuration)
 	defer cancel()

@@ -49,6 +49,9 @@ func (s *Service) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[
 	if err != nil {
 		return err
 	}
+	if err := s.CheckNumberKeys(ctx, b, req.GetPrefix(), nil); err != nil {
+		return err
+	}
 	w := &watcher{s: s, ctx: ctx, bucket: b, stream: stream, call: &admission.Call{Context: ctx}}
 	defer w.releaseQuota()
 	w.lossAtStart = w.latestLoss()

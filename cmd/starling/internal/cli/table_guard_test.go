@@ -2,12 +2,14 @@ package cli
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -16,18 +18,25 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	grpcmetadata "google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/protocol/tableitem"
+	"github.com/starling-db/starling/internal/transport/frames"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/dynamodb"
 	"github.com/starling-db/starling/node/dynamodb/attr"
 	"github.com/starling-db/starling/node/dynamodb/table"
 	"github.com/starling-db/starling/node/httpapi"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/memcluster"
 )
 
@@ -192,7 +201,8 @@ func (g *guardedTable) wantHTTP(method, path, body, want string) {
 func TestTableGuard(t *testing.T) {
 	for name, test := range map[string]func(*guardedTable){
 		"writes": testGuardedWrites, "number keys": testGuardedNumberKeys, "settings": testGuardedSettings,
-		"stream": testGuardedStream, "log": testGuardedLog,
+		"stream": testGuardedStream, "log": testGuardedLog, "reads": testGuardedReads,
+		"client of 0.8": testGuardedReadOfPreviousRelease,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { test(startGuardedTable(t, func(*config.Config) {})) })
@@ -254,6 +264,131 @@ func testGuardedNumberKeys(g *guardedTable) {
 	g.wantValues("tab", item)
 	g.run("delete -b tab 42 --sort 1")
 	g.wantValues("tab")
+}
+
+// gets returns the ways to read one item. Each reports whether it has found a value.
+func (g *guardedTable) gets() map[string]func(client.Key) (bool, error) {
+	ctx, db := g.Context(), g.native
+	get := func(opts ...client.CallOption) func(client.Key) (bool, error) {
+		return func(key client.Key) (bool, error) {
+			result, err := db.Get(ctx, "tab", key, opts...)
+			return err == nil && result.Found(), err
+		}
+	}
+	return map[string]func(client.Key) (bool, error){
+		"get": get(), "explained": get(client.WithExplain()), "bounded": get(client.MaxStaleness(time.Second)),
+		"session": get(client.InSession(db.NewSession())),
+		"batch": func(key client.Key) (bool, error) {
+			outcomes := db.BatchGet(ctx, "tab", []client.Key{guardedKey(1), key})
+			g.ok(nil, outcomes[0].Err)
+			return outcomes[1].Err == nil && outcomes[1].Result.Found(), outcomes[1].Err
+		},
+		"snapshot": func(key client.Key) (bool, error) {
+			results, err := db.Transactions().Get(ctx, []client.ItemRef{{Bucket: "tab", Key: key}})
+			return err == nil && results[0].Found(), err
+		},
+		"wait": func(key client.Key) (bool, error) {
+			ctx, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			version, err := db.WaitChange(ctx, "tab", key, client.Dot{})
+			if ctx.Err() != nil {
+				return false, nil
+			}
+			return version != nil, err
+		},
+	}
+}
+
+func testGuardedReads(g *guardedTable) {
+	g.run("set -b tab 42 --sort 1 " + guardedItem(42, 1))
+	invalid := client.NewKey("7", "1")
+	g.ok(g.adapter.Put(g.adapterCtx, "tab", invalid, []byte(guardedItem(7, 1))))
+	for name, get := range g.gets() {
+		for _, key := range []client.Key{
+			{Partition: []byte("42"), Sort: guardedKey(42).Sort}, {Partition: guardedKey(42).Partition, Sort: []byte("1")},
+		} {
+			if _, err := get(key); !errors.Is(err, client.ErrInvalidArgument) || !strings.Contains(err.Error(), "got text") {
+				g.Errorf("%s of %s: got %v, want a refusal", name, key, err)
+			}
+		}
+		for i, key := range []client.Key{guardedKey(43), guardedKey(42), invalid} {
+			if found, err := get(key); err != nil || found != (i > 0) {
+				g.Errorf("%s of %s: got %t, %v; want %t", name, key, found, err, i > 0)
+			}
+		}
+	}
+	g.wantHTTP("GET", "/items/42?sort=1", "", "got text")
+	g.wantHTTP("GET", "/items/7?sort=1", "", guardedItem(7, 1))
+	g.refusesLines("got text", "get x --sort 1 -b tab", "scan tab --prefix 4", "export tab --prefix 4")
+	g.run("delete -b tab 7 --sort 1")
+	g.wantHTTP("GET", "/items/7?sort=1", "", "got text")
+
+	// The index keeps the entry of an invalid item that has expired.
+	g.ok(g.adapter.Put(g.adapterCtx, "tab", invalid, []byte(guardedItem(7, 1)), client.TTL(time.Second)))
+	time.Sleep(2 * time.Second)
+	g.wantHTTP("GET", "/indexes/global/items", "", `"items":[{`)
+}
+
+// The command delete of 0.8 first gets the text key, and fails if that get fails.
+func testGuardedReadOfPreviousRelease(g *guardedTable) {
+	conn, err := grpc.NewClient("passthrough:///"+g.cli.cluster.Addrs()[0],
+		grpc.WithContextDialer(g.cli.cluster.DialDirect), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	g.ok(nil, err)
+	defer conn.Close()
+	ring, err := pb.NewClusterClient(conn).Ring(g.Context(), &pb.RingRequest{WidePlacements: true})
+	g.ok(nil, err)
+	kv := pb.NewKVClient(conn)
+	get := &pb.GetRequest{Bucket: "tab", Key: &pb.ItemKey{PartitionKey: []byte("42"), SortKey: []byte("1")}}
+	if _, err := kv.Get(g.Context(), get); status.Code(err) != codes.InvalidArgument {
+		g.Errorf("a plain gRPC client got %v, want INVALID_ARGUMENT", err)
+	}
+	withID := grpcmetadata.AppendToOutgoingContext(g.Context(), frames.ClusterHeader, hex.EncodeToString(ring.GetClusterId()))
+	g.ok(kv.Get(withID, get))
+
+	current, err := client.Open(g.Context(), g.cli.cluster.Addrs(), client.DialWith(g.cli.cluster.DialDirect))
+	g.ok(nil, err)
+	defer current.Close()
+	g.refuses("got text")(current.Get(g.Context(), "tab", client.NewKey("42", "1")))
+}
+
+func TestTextKeysInBackups(t *testing.T) {
+	s := scenario{dir: t.TempDir()}
+	configure := s.withArchive(t)
+	synctest.Test(t, func(t *testing.T) {
+		g := startGuardedTable(t, configure)
+		g.run("backup enable")
+		time.Sleep(20 * time.Second)
+		from := time.Now()
+		text, invalid := client.NewKey("42", "1"), client.NewKey("7", "1")
+		g.run("set -b tab 42 --sort 1 " + guardedItem(42, 1))
+		g.ok(g.adapter.Put(g.adapterCtx, "tab", invalid, []byte("invalid")))
+		time.Sleep(3 * time.Second)
+		at := time.Now()
+		g.run("delete -b tab 7 --sort 1")
+		time.Sleep(80 * time.Second)
+
+		ctx, refuses := t.Context(), g.refuses("got text")
+		refuses(g.native.GetAt(ctx, "tab", text, at))
+		g.ok(g.native.GetAt(ctx, "tab", text, at, client.DecimalKeys()))
+		g.ok(g.native.GetAt(ctx, "tab", guardedKey(43), at))
+		g.ok(g.native.GetAt(ctx, "tab", invalid, at))
+		stamp := func(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+		period := "?sort=1&since=" + stamp(from)
+		g.wantHTTP("GET", "/history/42"+period, "", "got text")
+		g.wantHTTP("GET", "/history/7"+period, "", "event: end")
+		refuses(g.native.StartUndo(ctx, client.UndoRequest{Bucket: "tab", From: from, To: at, Key: &text}))
+		refuses(g.native.StartUndo(ctx, client.UndoRequest{Bucket: "tab", From: from, To: at, Partition: text.Partition}))
+		undo := "undo tab --from " + stamp(from) + " --to " + stamp(at)
+		g.run(undo+" --key 42 --all", "created")
+		g.refusesLines("got text", undo+" --prefix 4", "restore tab --at latest --to copy --prefix 4",
+			"export tab --at latest --prefix 4 --archive "+filepath.Join(s.dir, "archive")+" --key "+filepath.Join(s.dir, "key"))
+		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+		defer cancel()
+		var err error
+		for _, err = range g.native.Watch(ctx, "tab", client.WatchOptions{Prefix: []byte("4")}) {
+		}
+		refuses(nil, err)
+	})
 }
 
 func testGuardedSettings(g *guardedTable) {

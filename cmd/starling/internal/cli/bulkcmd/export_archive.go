@@ -16,6 +16,7 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/internal/backup/export"
 	"github.com/starling-db/starling/internal/backup/history"
+	"github.com/starling-db/starling/node/dynamodb/table"
 )
 
 // clusterFlagNames lists the flags of export that concern only a running cluster.
@@ -46,6 +47,11 @@ func exportFromArchive(cmd *cobra.Command, env *cmdenv.Env, f *exportFlags) erro
 		}
 	}
 	return f.snapshot.WithSource(cmd.Context(), env, req, func(source *export.Source) error {
+		if schema, err := table.ParseSchema(source.Bucket().Schema); err == nil {
+			if err := schema.CheckNumbersEncoded(req.Prefix); err != nil {
+				return cmdenv.Usagef("--prefix: bucket %s is a DynamoDB table: %w", f.bucket, err)
+			}
+		}
 		return runExport(env, f, exportSource{
 			cluster: hex.EncodeToString(source.Plan.Restore.GetClusterId()),
 			bucket:  source.Bucket(),

@@ -67,6 +67,7 @@ func (f *requestFlags) keysToDelete(ctx context.Context, c *client.Client, typed
 		invalid, err := c.Get(ctx, f.bucket, key)
 		switch {
 		case errors.Is(err, client.ErrPermission): // a delete needs only the write permission
+		case errors.Is(err, client.ErrInvalidArgument): // no item is stored under the text
 		case err != nil:
 			return nil, err
 		case invalid.Found():
