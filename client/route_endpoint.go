@@ -291,7 +291,6 @@ func connect(
 	return grpc.NewClient("passthrough:///"+addr, append(dialOpts,
 		grpc.WithTransportCredentials(meteredCredentials{security, meter}),
 		grpc.WithPerRPCCredentials(verifier),
-		grpc.WithUserAgent("starling-go"), // nodes take a client with gRPC's default for release 0.8
 		grpc.WithDisableServiceConfig(),
 		// This package handles retries itself, so that it can count them, spread them across nodes
 		// and enforce a budget.

@@ -4,16 +4,11 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"slices"
-	"strings"
-
-	grpcmetadata "google.golang.org/grpc/metadata"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
-	"github.com/starling-db/starling/internal/transport/frames"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -190,18 +185,7 @@ func archivedTable(b *pb.Bucket) *metadata.Bucket {
 // errIfAbsent returns the error with which a read must fail if it finds no value, or nil. A key with text in place of
 // a number misses the intended item, but an invalid item that is stored under that key must remain readable.
 func (g tableGuard) errIfAbsent(ctx context.Context, b *metadata.Bucket, key causal.ItemKey) error {
-	err := g.s.CheckNumberKeys(ctx, b, key.Partition, key.Sort)
-	if err != nil && isClientOfRelease08(ctx) {
-		return nil // its command delete gets the text key first, and gives up if that fails
-	}
-	return err
-}
-
-// isClientOfRelease08 recognizes the Go client of 0.8, which sends the cluster's ID but has gRPC's default user agent.
-func isClientOfRelease08(ctx context.Context) bool {
-	isDefault := func(agent string) bool { return strings.HasPrefix(agent, "grpc-go/") }
-	return len(grpcmetadata.ValueFromIncomingContext(ctx, frames.ClusterHeader)) > 0 &&
-		slices.ContainsFunc(grpcmetadata.ValueFromIncomingContext(ctx, "user-agent"), isDefault)
+	return g.s.CheckNumberKeys(ctx, b, key.Partition, key.Sort)
 }
 
 func (g tableGuard) checkRangeDelete(ctx context.Context, b *metadata.Bucket, r *pb.QueryRequest) error {

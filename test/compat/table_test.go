@@ -3,7 +3,7 @@
 package compat
 
 import (
-	"errors"
+	"strings"
 	"testing"
 
 	"github.com/starling-db/starling/client"
@@ -14,30 +14,34 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// TestOldCommandDeletesNumberKey deletes an item of a table with the CLI of the latest release. That command first gets
-// the key as text, which a node refuses to current clients.
-func TestOldCommandDeletesNumberKey(t *testing.T) {
+// TestDeleteOfNumberKey checks the changelog's step for the command delete on a table with number keys. The latest
+// release's CLI must fail against this release, and this release's CLI must work against both.
+func TestDeleteOfNumberKey(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
 	release.Latest(t, func(t *testing.T, r release.Release) {
-		earlier := earlierRelease(t, r)
-		c := proctest.New(t, proctest.Options{Name: "table", Nodes: 1})
-		db := c.Client()
-		schema := table.Schema{Format: table.Format, Key: table.Key{Partition: []table.Attribute{{Name: "id", Type: attr.Number}}}}
-		_, _, err := db.CreateBucket(t.Context(),
-			client.Bucket{Name: "orders", Conflict: client.ConflictLinearizable, Schema: schema.Encode()})
+		earlier := earlierRelease(t, r).starling
+		current, err := proctest.Binary()
 		must(t, err)
-		for _, args := range [][]string{{"set", "42", `{"id":{"N":"42"}}`}, {"delete", "42"}} {
-			if got := runCommand(t, earlier.starling, c.Node(0).Client, append(args, "-b", "orders")...); got.code != 0 {
-				t.Fatalf("%s: %+v", args[0], got)
+		schema := table.Schema{Format: table.Format, Key: table.Key{Partition: []table.Attribute{{Name: "id", Type: attr.Number}}}}
+		for _, server := range []string{earlier, current} {
+			c := proctest.New(t, proctest.Options{Name: "table", Nodes: 1, Binary: server})
+			_, _, err := c.Client().CreateBucket(t.Context(),
+				client.Bucket{Name: "orders", Conflict: client.ConflictLinearizable, Schema: schema.Encode()})
+			must(t, err)
+			want := func(code int, cli string, args ...string) {
+				t.Helper()
+				if got := runCommand(t, cli, c.Node(0).Client, append(args, "-b", "orders")...); got.code != code {
+					t.Fatalf("%s: got %+v, want exit code %d", strings.Join(args, " "), got, code)
+				}
 			}
-		}
-		got, err := db.Get(t.Context(), "orders", client.Key{Partition: attr.Value{Type: attr.Number, Text: "42"}.KeyBytes()})
-		if err != nil || got.Found() {
-			t.Errorf("got %+v, %v; want no item", got, err)
-		}
-		if _, err := db.Get(t.Context(), "orders", client.NewKey("42", "")); !errors.Is(err, client.ErrInvalidArgument) {
-			t.Errorf("a get of the text key returned %v, want a refusal", err)
+			want(0, earlier, "set", "42", `{"id":{"N":"42"}}`)
+			if server == current {
+				want(2, earlier, "delete", "42")
+			}
+			want(0, earlier, "get", "42")
+			want(0, current, "delete", "42")
+			want(5, earlier, "get", "42")
 		}
 	})
 }

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -18,25 +17,18 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
-	grpcmetadata "google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/internal/backup/restore"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/protocol/tableitem"
-	"github.com/starling-db/starling/internal/transport/frames"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/dynamodb"
 	"github.com/starling-db/starling/node/dynamodb/attr"
 	"github.com/starling-db/starling/node/dynamodb/table"
 	"github.com/starling-db/starling/node/httpapi"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/memcluster"
 )
 
@@ -202,7 +194,6 @@ func TestTableGuard(t *testing.T) {
 	for name, test := range map[string]func(*guardedTable){
 		"writes": testGuardedWrites, "number keys": testGuardedNumberKeys, "settings": testGuardedSettings,
 		"stream": testGuardedStream, "log": testGuardedLog, "reads": testGuardedReads,
-		"client of 0.8": testGuardedReadOfPreviousRelease,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { test(startGuardedTable(t, func(*config.Config) {})) })
@@ -327,28 +318,6 @@ func testGuardedReads(g *guardedTable) {
 	g.ok(g.adapter.Put(g.adapterCtx, "tab", invalid, []byte(guardedItem(7, 1)), client.TTL(time.Second)))
 	time.Sleep(2 * time.Second)
 	g.wantHTTP("GET", "/indexes/global/items", "", `"items":[{`)
-}
-
-// The command delete of 0.8 first gets the text key, and fails if that get fails.
-func testGuardedReadOfPreviousRelease(g *guardedTable) {
-	conn, err := grpc.NewClient("passthrough:///"+g.cli.cluster.Addrs()[0],
-		grpc.WithContextDialer(g.cli.cluster.DialDirect), grpc.WithTransportCredentials(insecure.NewCredentials()))
-	g.ok(nil, err)
-	defer conn.Close()
-	ring, err := pb.NewClusterClient(conn).Ring(g.Context(), &pb.RingRequest{WidePlacements: true})
-	g.ok(nil, err)
-	kv := pb.NewKVClient(conn)
-	get := &pb.GetRequest{Bucket: "tab", Key: &pb.ItemKey{PartitionKey: []byte("42"), SortKey: []byte("1")}}
-	if _, err := kv.Get(g.Context(), get); status.Code(err) != codes.InvalidArgument {
-		g.Errorf("a plain gRPC client got %v, want INVALID_ARGUMENT", err)
-	}
-	withID := grpcmetadata.AppendToOutgoingContext(g.Context(), frames.ClusterHeader, hex.EncodeToString(ring.GetClusterId()))
-	g.ok(kv.Get(withID, get))
-
-	current, err := client.Open(g.Context(), g.cli.cluster.Addrs(), client.DialWith(g.cli.cluster.DialDirect))
-	g.ok(nil, err)
-	defer current.Close()
-	g.refuses("got text")(current.Get(g.Context(), "tab", client.NewKey("42", "1")))
 }
 
 func TestTextKeysInBackups(t *testing.T) {
