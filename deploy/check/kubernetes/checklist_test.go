@@ -36,9 +36,9 @@ func TestUpgradeChecklistWithoutTLS(t *testing.T) {
 	finish, minReady := ns.startApplication(""), ns.watchAvailability()
 	finishLoad := ns.startLoad()
 
-	// A modeled kubelet cannot run a command in a pod.
+	// A modeled kubelet cannot run a command in a pod. Its pods listen on loopback, so even the check "access" passes.
 	doctor := strings.Replace(ns.checklistCommand(1, "kubectl exec"), "kubectl exec starling-0 -- /", "", 1)
-	ns.runPrevious(checklist.WithoutTLS(doctor))
+	ns.runPrevious(doctor)
 	upgrade := ns.checklistCommand(5, "helm upgrade")
 	ns.mustFail(upgrade+insecureFlag, "move its value to serviceAccount.name")
 	ns.mustRun(ns.checklistCommand(5, "helm get values") + " | sed 's/^backup:/serviceAccount:/; s/^  serviceAccount:/  name:/' >values.yaml")
@@ -46,7 +46,7 @@ func TestUpgradeChecklistWithoutTLS(t *testing.T) {
 	ns.mustFail(upgrade, "set insecure=private")
 	ns.mustRun(upgrade + " " + ns.checklistCommand(5, "--set insecure"))
 	ns.requireNodes(3, documentedImage)
-	ns.mustRun(checklist.WithoutTLS(ns.checklistCommand(6, "starling doctor")))
+	ns.mustRun(ns.checklistCommand(6, "starling doctor"))
 	checkMinReady(t, minReady(), 2)
 	finish()
 	finishLoad()
