@@ -85,10 +85,12 @@ type reclaimer struct {
 	sweepFrom []byte
 	// sweepLater holds the bounds of the sweep's steps that were too large.
 	sweepLater [][][]byte
+	oversized  oversizedWork
 	pass       dropPass
 }
 
-// oversizedWork lists the work that lacked space during one run, which then proceeds to the next best.
+// oversizedWork lists the work that has lacked space, and waits until all other work has been tried. On a nearly full disk,
+// it outlasts a run. An oversized compaction can end a run by using the space for flushes, and would then always go first.
 type oversizedWork struct {
 	buckets    []uint64
 	tables     []pebble.TableNum
@@ -115,7 +117,7 @@ func (r *reclaimer) runOnce(ctx context.Context) error {
 	busy, metrics := r.isBusy(), dbOf(e).Metrics()
 	r.logBytes = metrics.WAL.BytesIn
 	if !e.space.isNearlyFull() {
-		r.sweepFrom, r.sweepLater = sweepStart, nil
+		r.sweepFrom, r.sweepLater, r.oversized = sweepStart, nil, oversizedWork{}
 	}
 	blobGarbage := saturatingSub(metrics.BlobFiles.ValueSize, metrics.BlobFiles.ReferencedValueSize)
 	e.space.compactions.hasGarbage.Store(blobGarbage >= minReclaimBytes)
@@ -131,12 +133,14 @@ func (r *reclaimer) runOnce(ctx context.Context) error {
 
 // compactDeletions compacts key ranges until none is worth the cost.
 func (r *reclaimer) compactDeletions(ctx context.Context) error {
-	var oversized oversizedWork
 	for r.canFlush() { // a compaction may flush too
 		if err := r.flushDeletions(); err != nil {
 			return err
 		}
-		found, err := r.compactBestRange(ctx, &oversized)
+		found, err := r.compactBestRange(ctx, &r.oversized)
+		if !found {
+			r.oversized = oversizedWork{}
+		}
 		if !found || err != nil && !errors.Is(err, errRangeTooLarge) {
 			return err
 		}
@@ -272,11 +276,14 @@ func (r *reclaimer) compact(ctx context.Context, bounds [][]byte) (reached []byt
 		case skipped == nil:
 			reached = bounds[i+1]
 		}
-		if r.isBusy() || skipped != nil && !r.canFlush() {
+		if r.isBusy() {
 			return reached, errReclaimInterrupted
 		}
 		if skipped == nil {
 			continue
+		}
+		if !r.canFlush() {
+			break
 		}
 		if err := r.flushDeletions(); err != nil {
 			return reached, err
