@@ -25,11 +25,14 @@ type serverClock struct {
 
 	mu           sync.Mutex
 	sampleMillis int64         // server time at the last sample
-	sampledAt    time.Time     // local time at the last sample; zero if there is none
-	maxError     time.Duration // how far sampledAt can be from the time at which the server read its clock
+	sampledAt    time.Time     // local time at which the last sample arrived; zero if there is none
+	sampleAge    time.Duration // the estimated age of the last sample when it arrived
 }
 
 // addSample records a sample of the server's clock, which was read between sent and received.
+//
+// The estimate moves only as far as the sample proves it wrong. The middle of the round trip would be ahead of all nodes
+// after a delayed request. Request IDs would then push the nodes' clocks ahead, and so misorder last-write-wins writes.
 func (s *serverClock) addSample(serverMillis int64, sent, received time.Time) {
 	roundTrip := received.Sub(sent)
 	s.mu.Lock()
@@ -37,7 +40,11 @@ func (s *serverClock) addSample(serverMillis int64, sent, received time.Time) {
 	if serverMillis <= 0 || (roundTrip > maxClockSampleRTT && !s.sampledAt.IsZero()) {
 		return
 	}
-	s.sampleMillis, s.sampledAt, s.maxError = serverMillis, sent.Add(roundTrip/2), roundTrip/2
+	if !s.sampledAt.IsZero() {
+		age := s.sampleAge + received.Sub(s.sampledAt) - time.Duration(serverMillis-s.sampleMillis)*time.Millisecond
+		s.sampleAge = min(max(age, 0), roundTrip)
+	}
+	s.sampleMillis, s.sampledAt = serverMillis, received
 }
 
 // observeWrite records the timestamp assigned to a write.
@@ -64,7 +71,7 @@ func (s *serverClock) estimateMillis() int64 {
 }
 
 // lowerBoundMillis returns a time that the clock of the sampled node has reached. In contrast, nowMillis can be ahead of
-// all nodes, after a request that was slower than its reply, or a write with a timestamp from the future.
+// that node, after a sample of a faster clock or a write with a timestamp from the future.
 func (s *serverClock) lowerBoundMillis() int64 {
 	_, lowerBound := s.read()
 	return lowerBound
@@ -78,5 +85,5 @@ func (s *serverClock) read() (estimate, lowerBound int64) {
 		return now.UnixMilli(), now.UnixMilli()
 	}
 	elapsed := now.Sub(s.sampledAt)
-	return s.sampleMillis + elapsed.Milliseconds(), s.sampleMillis + (elapsed - s.maxError).Milliseconds()
+	return s.sampleMillis + (elapsed + s.sampleAge).Milliseconds(), s.sampleMillis + elapsed.Milliseconds()
 }

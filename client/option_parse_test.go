@@ -131,7 +131,7 @@ func TestServerClock(t *testing.T) {
 		t.Fatal("without a sample the estimate must be the local time")
 	}
 	c.addSample(5_000_000, now, now.Add(200*time.Millisecond))
-	now = now.Add(1100 * time.Millisecond)
+	now = now.Add(1200 * time.Millisecond)
 	if got := c.nowMillis(); got != 5_001_000 {
 		t.Fatalf("%d", got)
 	}
@@ -152,6 +152,32 @@ func TestServerClock(t *testing.T) {
 	now = now.Add(time.Second)
 	if got := c.nowMillis(); got != 5_002_000 {
 		t.Fatalf("%d", got)
+	}
+}
+
+// A request ID that is ahead of all nodes would advance their clocks.
+func TestServerClockIgnoresDelays(t *testing.T) {
+	now, offset := time.UnixMilli(1_000_000), int64(4_000_000)
+	c := serverClock{now: func() time.Time { return now }}
+	for _, sample := range []struct {
+		name                                    string
+		clockStep, request, reply, wantEstimate int64 // in milliseconds; the estimate is relative to the node's clock
+	}{
+		{"a slow first request", 0, 700, 5, -5},
+		{"a fast exchange", 0, 1, 1, -1},
+		{"a slow request", 0, 700, 5, -1},
+		{"a slow reply", 0, 5, 700, -1},
+		{"a node that is ahead", 300, 2, 2, -2},
+		{"a node that is behind", -300, 2, 2, 2},
+	} {
+		sent := now
+		offset += sample.clockStep
+		now = now.Add(time.Duration(sample.request+sample.reply) * time.Millisecond)
+		c.addSample(sent.UnixMilli()+offset+sample.request, sent, now)
+		now = now.Add(time.Second)
+		if got := c.nowMillis() - now.UnixMilli() - offset; got != sample.wantEstimate {
+			t.Errorf("after %s, the estimate is off by %d ms, want %d", sample.name, got, sample.wantEstimate)
+		}
 	}
 }
 
