@@ -19,7 +19,7 @@ func TestDocumentedCredential(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dropIn := regexp.MustCompile("```ini\n(.*\n.*=(.+):(.+)\n)```").FindStringSubmatch(string(page))
+	dropIn := regexp.MustCompile("```ini\n(.*\n.*=(.+):(.+)\n[^`]*)```").FindStringSubmatch(string(page))
 	if dropIn == nil {
 		t.Fatal("the page has no drop-in with a credential")
 	}
