@@ -94,6 +94,7 @@ func testOversizedCompaction(t *testing.T, sublevels int) {
 	s.fillCompacted(t, 7, large, size, NodeID{})
 	s.fillCompacted(t, 9, small, size, NodeID{})
 	tableFileBytes := func() (total int64) {
+		synctest.Wait() // a compaction that will be canceled may be writing
 		for name, n := range disk.Files() {
 			if isSSTableOrBlob(name) {
 				total += n
