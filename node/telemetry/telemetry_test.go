@@ -305,3 +305,20 @@ func TestLogger(t *testing.T) {
 		t.Errorf("json: %q", got)
 	}
 }
+
+// A node that restarts at once needs its port, even if the server had not yet begun to serve.
+func TestCloseFreesThePort(t *testing.T) {
+	for range 50 {
+		ln, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := Serve(ServerOptions{Listener: ln, Metrics: NewMetrics("test"), Admission: &fakeNode{}, Status: &fakeNode{}})
+		if err := s.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if ln.Close() == nil {
+			t.Fatal("the listener was still open")
+		}
+	}
+}
