@@ -56,7 +56,10 @@ func TestCrashHidesNoWriteSilently(t *testing.T) {
 		time.Sleep(time.Until(at))
 		_, err = db.Put(t.Context(), "default", key, []byte("second"), client.W(client.One), client.WithContext(written.Context))
 		s.must(err)
+		// A crash first resets the node's connections, which makes it spool its segments if the disk is still there.
+		image := s.c.members[victim].disk.snapshot(0)
 		s.c.crash(victim, 0)
+		s.c.members[victim].disk.replace(image)
 		time.Sleep(20 * time.Second)
 		heal()
 		s.must(s.c.start(victim))
