@@ -281,5 +281,6 @@ func awaitEvents(c *cell) {
 	for _, feed := range c.calls {
 		c.equal("values in the event", feed.await(c.T, "change", "").Item.texts(), []string{"new"})
 	}
-	c.wantValues(newKey(uniqueName(), "")) // open feeds take no place in the queue
+	// Open feeds take no place in the queue. Two dead nodes may leave the absent item only one owner.
+	c.do("get", fields{"key": newKey(uniqueName(), ""), "options": fields{"r": "one"}})
 }
