@@ -3,6 +3,7 @@
 package manual
 
 import (
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -113,6 +114,10 @@ func prepareStreams(r *reader) {
 
 // prepareGoModule serves the modules from the module cache.
 func prepareGoModule(r *reader) {
+	// The example's go mod tidy also needs the modules that the dependencies' tests import, which go mod download omits.
+	if out, err := exec.CommandContext(r.t.Context(), "go", "mod", "tidy", "-C", root, "-diff").CombinedOutput(); err != nil {
+		r.t.Fatalf("go mod tidy: %v\n%s", err, out)
+	}
 	r.startNodes("n1 n2 n3")
 	r.saveProgram("main.go", findExample(r.t, r.page, "go", "package main").code)
 	r.do(`export GOPROXY=file://$(go env GOMODCACHE)/cache/download GOSUMDB=off GONOPROXY=none`)
