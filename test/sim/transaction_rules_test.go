@@ -32,9 +32,13 @@ func TestTransactionRules(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				s := &txnScript{T: t}
+				zones := []string{"default"}
+				if name == "query-of-locked-item" {
+					zones = []string{"a", "b", "c"} // a leaf hash comes from a second replica
+				}
 				cluster := memcluster.StartWithOptions(t, func(o *node.Options) {
 					o.WrapRegisters = func(r transaction.Registers) transaction.Registers { s.Registers = r; return s }
-				}, "default")
+				}, zones...)
 				var err error
 				s.c, err = client.Open(t.Context(), cluster.Addrs(), client.DialWith(cluster.Dial))
 				s.must(nil, err)
