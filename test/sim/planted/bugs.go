@@ -107,7 +107,7 @@ var spanBugs = []Bug{
 
 var singleItemBugs = []Bug{
 	{
-		Name: "ack-before-fsync", SwarmSeed: 23, DetectingTest: fsyncTest, SeedSchedule: 1,
+		Name: "ack-before-fsync", SwarmSeed: 23, DetectingTest: fsyncTest, SeedSchedule: 2,
 		Description: "a write is acknowledged before it is durable",
 	},
 	{
@@ -115,7 +115,7 @@ var singleItemBugs = []Bug{
 		Description: "a failed fsync is treated as successful",
 	},
 	{
-		Name: "fold-before-threshold", SwarmSeed: 25, DetectingTest: dataTypesTest,
+		Name: "fold-before-threshold", SwarmSeed: 25, DetectingTest: dataTypesTest, TestSchedule: 2,
 		Description: "a counter is folded before all owners have its tallies",
 	},
 	{
@@ -135,7 +135,7 @@ var singleItemBugs = []Bug{
 		Description: "a node's counter writer sends only its last increment",
 	},
 	{
-		Name: "count-rejected-increment", DetectingTest: dataTypesTest, TestSchedule: 2,
+		Name: "count-rejected-increment", DetectingTest: dataTypesTest, TestSchedule: 4,
 		Description: "a node's counter writer keeps a rejected increment in its total",
 	},
 	{
@@ -151,7 +151,7 @@ var singleItemBugs = []Bug{
 		Description: "index entries are written in a separate batch",
 	},
 	{
-		Name: "index-skips-repair", SwarmSeed: 1, DetectingTest: indexEntriesTest,
+		Name: "index-skips-repair", SwarmSeed: 1, DetectingTest: indexEntriesTest, SeedSchedule: 4,
 		Description: "repair does not update index entries",
 	},
 	{
@@ -207,7 +207,7 @@ var singleItemBugs = []Bug{
 		Description: "a hint overwrites the owner's replica instead of being merged into it",
 	},
 	{
-		Name: "keep-actor-over-restart", DetectingSeed: 56, SeedSchedule: 7,
+		Name: "keep-actor-over-restart", DetectingSeed: 56, SeedSchedule: 6,
 		Description: "an item keeps its actor across a restart that may have lost writes",
 	},
 	{
@@ -215,7 +215,7 @@ var singleItemBugs = []Bug{
 		Description: "an item reuses its actor after hinted handoff deleted its record",
 	},
 	{
-		Name: "count-fallback-twice", DetectingSeed: 2, SeedSchedule: 7, ViolatesInvariant: true,
+		Name: "count-fallback-twice", DetectingSeed: 2, SeedSchedule: 9, ViolatesInvariant: true,
 		Description: "one fallback counts as two replicas",
 	},
 	{
@@ -227,7 +227,7 @@ var singleItemBugs = []Bug{
 		Description: "replicas receive a new version without its siblings",
 	},
 	{
-		Name: "context-of-unseen", DetectingSeed: 1, SeedSchedule: 9,
+		Name: "context-of-unseen", DetectingSeed: 2,
 		Description: "a put returns a context that covers siblings the client has not read",
 	},
 	{
@@ -255,7 +255,7 @@ var singleItemBugs = []Bug{
 		Description: "a quorum read returns before its result is stored on a quorum",
 	},
 	{
-		Name: "compare-nothing", DetectingSeed: 1, SeedSchedule: 4,
+		Name: "compare-nothing", DetectingSeed: 1, SeedSchedule: 10,
 		Description: "a client-coordinated read ignores digest mismatches between replicas",
 	},
 	{
@@ -267,7 +267,7 @@ var singleItemBugs = []Bug{
 		Description: "a batch read returns the local state although another replica's digest differs",
 	},
 	{
-		Name: "token-omits-writes", SwarmSeed: 23, DetectingTest: guaranteesTest,
+		Name: "token-omits-writes", SwarmSeed: 23, DetectingTest: guaranteesTest, SeedSchedule: 4,
 		Description: "a session token does not record writes, which breaks read-your-writes",
 	},
 	{
@@ -399,11 +399,11 @@ var singleItemBugs = []Bug{
 		Description: "a linearizable read returns although the nearest majority disagrees",
 	},
 	{
-		Name: "keep-lead", DetectingSeed: 17,
+		Name: "keep-lead", DetectingSeed: 17, SeedSchedule: 2,
 		Description: "a prepared ballot is reused after a proposal with that ballot failed",
 	},
 	{
-		Name: "refuse-without-note", DetectingSeed: 8, SeedSchedule: 3,
+		Name: "refuse-without-note", DetectingSeed: 8,
 		Description: "a rejection is not recorded although an earlier attempt may still take effect",
 	},
 	{

@@ -3,7 +3,7 @@ package planted
 // batchBugs affect only batches of single writes, so that a client's batch cannot reveal them.
 var batchBugs = []Bug{
 	{
-		Name: "group-acks-before-quorum", SwarmSeed: 12, SeedSchedule: 4, Checker: "session",
+		Name: "group-acks-before-quorum", SwarmSeed: 12, SeedSchedule: 10, Checker: "session",
 		Description: "a group takes its first acknowledgment for those of all owners",
 	},
 	{
