@@ -54,7 +54,7 @@ func (f *ChangeFeed) ReadChanges(ctx context.Context, req *peerpb.ReadChanges) (
 		if !f.opts.Status.HasStartedServing() { // this node has not yet checked for a disk rollback
 			return nil, rpcerr.NotReady("node %s is starting", f.opts.Config.NodeName)
 		}
-		rolledBackAt, err := f.rolledBackAt()
+		rolledBackAt, err := f.RolledBackAt()
 		if err != nil {
 			return nil, err
 		}

@@ -19,9 +19,9 @@ func (f *ChangeFeed) RecordDiskRollback() error {
 	return f.opts.Store.SetMeta(diskRollbackMetaKey, binary.BigEndian.AppendUint64(nil, uint64(f.opts.Clock.Peek())))
 }
 
-// rolledBackAt returns the time of the last RecordDiskRollback, or 0. Its disk may lack log segments from
+// RolledBackAt returns the time of the last RecordDiskRollback, or 0. Its disk may lack log segments from
 // before that time.
-func (f *ChangeFeed) rolledBackAt() (causal.HLC, error) {
+func (f *ChangeFeed) RolledBackAt() (causal.HLC, error) {
 	b, err := f.opts.Store.Meta(diskRollbackMetaKey)
 	if len(b) != 8 {
 		return 0, err
@@ -35,7 +35,7 @@ func (f *ChangeFeed) rolledBackAt() (causal.HLC, error) {
 func (f *ChangeFeed) filesAfterRollback(files []spool.File) (later []spool.File, err error) {
 	rolledBackAt := causal.MaxHLC
 	if !f.opts.Store.WatermarkStore().IsRebuilding() { // a rebuild records its end first, so the time is read second
-		if rolledBackAt, err = f.rolledBackAt(); rolledBackAt == 0 {
+		if rolledBackAt, err = f.RolledBackAt(); rolledBackAt == 0 {
 			return files, err
 		}
 	}

@@ -244,6 +244,42 @@ func TestErasureOutwaitsAnUnknownDelete(t *testing.T) {
 	})
 }
 
+// TestErasureSurvivesARolledBackHint lets a node with a rolled-back disk deliver the hint of an erased value a second
+// time, after its rebuild. A member is silent, so the write looks like one that a feed's scan may have missed.
+func TestErasureSurvivesARolledBackHint(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := startOnArchive(t, newErasureArchive(t), testcluster.Options{Nodes: 5, Configure: withSlowHints})
+		c.enableBackups()
+		c.create("people", client.ConflictSiblings)
+		owners, fallbacks := c.Owners("people", []byte(erasedUser))
+		target, holder, silent := owners[0], fallbacks[0], fallbacks[1]
+		c.db = client.Through(c.Conn(holder))
+		c.crashAndDetect(target)
+		for i := range 3 { // the handoff of each takes a minute
+			c.set("people", erasedUser, numberedName("backlog", i), strings.Repeat("7", 1000<<10))
+		}
+		c.from = c.nextSecond()
+		c.setBoth("people")
+		time.Sleep(time.Minute)
+		c.Stop(holder)
+		rollBackDisk := c.SnapshotDisk(holder)
+		c.startAndWaitReady(holder)
+		c.startAndWaitReady(target)
+		c.finish(c.startErasure("people"))
+
+		c.Stop(holder)
+		rollBackDisk()
+		c.startAndWaitReady(holder)
+		time.Sleep(30 * time.Second) // for the rebuild
+		c.crashAndDetect(silent)
+		time.Sleep(5 * time.Minute)
+		c.startAndWaitReady(silent)
+		c.awaitHandoff()
+		c.mark()
+		c.search("people", false, past.Feed)
+	})
+}
+
 // secondArchive is the location of the archive that rotateKey creates.
 const secondArchive = "/second"
 

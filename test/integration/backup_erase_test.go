@@ -66,9 +66,13 @@ func startOnArchive(t *testing.T, backend *memarchive.Backend, o testcluster.Opt
 		}
 		return backend.Store(), nil
 	}
-	o.Configure = func(_ int, c *config.Config) {
+	configure := o.Configure
+	o.Configure = func(i int, c *config.Config) {
 		c.Archive, c.ArchiveKey, c.ArchiveInterval = "/archive", file, 200*time.Millisecond
 		c.RequestTimeout, c.Partitions = 2*time.Second, 8
+		if configure != nil {
+			configure(i, c)
+		}
 	}
 	c.cluster = newCluster(t, o)
 	c.db = c.ClientAt(0)
