@@ -9,6 +9,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/base/testhook"
+	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -93,7 +95,8 @@ func (c *healingCluster) waitHeldBack(state pb.SelfHealingStatus_State, detail s
 	}
 }
 
-// waitMembers waits until exactly the given nodes are members, and have all items.
+// waitMembers waits until exactly the given nodes are members, and have all items. It also waits until each has learned
+// the others' epochs through gossip, because a member that fails earlier may have missed a removal.
 func (c *healingCluster) waitMembers(nodes ...int) {
 	c.t.Helper()
 	c.poll(fmt.Sprint("the members ", nodes), func() (bool, any) {
@@ -102,6 +105,12 @@ func (c *healingCluster) waitMembers(nodes ...int) {
 		return !e.Joint() && len(e.Base.Members()) == len(nodes) && !slices.ContainsFunc(nodes, isMissing), c.healingStatus(0)
 	})
 	c.waitItemsOnlyOnOwners(c.keys)
+	epoch := c.Node(0).Epoch().Number
+	for _, at := range nodes {
+		gossip := testhook.Component[membership.Membership](c.Node(at))
+		isBehind := func(i int) bool { peer, _ := gossip.Node(c.ID(i)); return i != at && peer.Meta.GetEpoch() < epoch }
+		c.Eventually(c.Name(at)+" knows the members' epochs", func() bool { return !slices.ContainsFunc(nodes, isBehind) })
+	}
 }
 
 // checkHistory checks the beginnings and aborts in the ring's history.
