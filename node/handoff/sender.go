@@ -54,9 +54,12 @@ func (s *Sender) IsLocalOwner(k storage.Key) bool {
 // Send delivers a batch of hints concurrently and returns one result for each.
 func (s *Sender) Send(ctx context.Context, target ring.NodeID, batch []hinted.Handoff) []error {
 	rolledBackAt, err := s.rolledBackAt()
+	if err != nil {
+		return slices.Repeat([]error{fmt.Errorf("reading the time of the last disk rollback: %w", err)}, len(batch))
+	}
 	// A disk rollback can bring back the hint of a value that has since been erased, so this node must not log it for
 	// change feeds. The hint goes to the owners as a repair instead, which they log only if they lacked the write.
-	precedesRollback := func(h hinted.Handoff) bool { return err != nil || h.Hint.CreatedAt < rolledBackAt }
+	precedesRollback := func(h hinted.Handoff) bool { return h.Hint.CreatedAt < rolledBackAt }
 	errs := make([]error, len(batch))
 	send := func(i int) {
 		if h := batch[i]; precedesRollback(h) {

@@ -18,6 +18,7 @@ import (
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/check/past"
 	"github.com/starling-db/starling/test/fake/memarchive"
 )
@@ -271,6 +272,10 @@ func TestErasureSurvivesARolledBackHint(t *testing.T) {
 		rollBackDisk()
 		c.startAndWaitReady(holder)
 		time.Sleep(30 * time.Second) // for the rebuild
+		store := c.Node(holder).Store()
+		if store.WatermarkStore().IsRebuilding() || !store.HintStore().HasHints(storage.NodeID(c.ID(target))) {
+			t.Fatal("the hints must outlast the rebuild")
+		}
 		c.crashAndDetect(silent)
 		time.Sleep(5 * time.Minute)
 		c.startAndWaitReady(silent)
