@@ -61,9 +61,9 @@ func (s *erasureHandler) StartErasure(ctx context.Context, req *pb.StartErasureR
 	default:
 		return nil, taskRPCError(task.ErrTooManyRunning)
 	}
+	bucket, cutoff := job.Bucket.Name, job.Cutoff // the running job can move its cutoff
 	// The arguments omit even a hash of the key, which anyone who may list tasks could use to confirm a guess.
-	bucket := job.Bucket.Name
-	arguments := []task.Argument{{Name: "bucket", Value: bucket}, {Name: "cutoff", Value: formatUTC(job.Cutoff.Time())}}
+	arguments := []task.Argument{{Name: "bucket", Value: bucket}, {Name: "cutoff", Value: formatUTC(cutoff.Time())}}
 	if job.Apply {
 		arguments = append(arguments, undoApplyArgument)
 	}
@@ -88,7 +88,7 @@ func (s *erasureHandler) StartErasure(ctx context.Context, req *pb.StartErasureR
 		return nil, rpcerr.From(err)
 	}
 	return &pb.StartErasureResponse{
-		Task: job.taskProto(started), Bucket: bucket, CutoffMs: job.Cutoff.Millis(),
+		Task: job.taskProto(started), Bucket: bucket, CutoffMs: cutoff.Millis(),
 		Covered: job.plan.Covered, Unreached: job.plan.Unreached, Retained: job.plan.Retained,
 	}, nil
 }
