@@ -17,7 +17,8 @@ func TestBatchesTakeLinearWork(t *testing.T) {
 			return g, g
 		},
 		"many users": func(i int) (granted, revoked *pb.Grant) {
-			return &pb.Grant{To: fmt.Sprint("u", i), Right: pb.Right_RIGHT_READ, Bucket: "b"}, &pb.Grant{To: fmt.Sprint("u", i)}
+			user := fmt.Sprintf("u%03d", i) // names of one length cost the same to validate
+			return &pb.Grant{To: user, Right: pb.Right_RIGHT_READ, Bucket: "b"}, &pb.Grant{To: user}
 		},
 	} {
 		cost := func(n int) (bytes [2]uint64) {
