@@ -142,6 +142,8 @@ func (c *Cluster) start(o node.Options) error {
 	n.proxy = grpc.NewServer(grpc.MaxRecvMsgSize(maxMessageBytes), grpc.UnknownServiceHandler(n.serve))
 	listener := c.listen(proxyListener, n.Addr)
 	n.serving.Go(func() { _ = n.proxy.Serve(listener) }) // returns when the proxy stops
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.Nodes = append(c.Nodes, n)
 	return nil
 }
@@ -177,8 +179,10 @@ func (c *Cluster) stop() {
 	}
 }
 
-// Addrs returns the client addresses of all nodes.
+// Addrs returns the client addresses of all nodes. It may be called while a node starts or restarts.
 func (c *Cluster) Addrs() (addrs []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for _, n := range c.Nodes {
 		addrs = append(addrs, n.Addr)
 	}

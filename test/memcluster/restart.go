@@ -11,6 +11,8 @@ func (c *Cluster) Restart(t testing.TB, i int) {
 	if err := c.start(old.options); err != nil {
 		t.Fatal(err)
 	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	last := len(c.Nodes) - 1
 	c.Nodes[i] = c.Nodes[last]
 	c.Nodes = c.Nodes[:last]
