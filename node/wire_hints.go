@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/hinted"
 	"github.com/starling-db/starling/node/handoff"
 	"github.com/starling-db/starling/node/replag"
@@ -12,8 +11,7 @@ import (
 
 // openHints creates the hint replayer.
 func (n *Node) openHints() {
-	sender := handoff.NewSender(n.view, n.peers, n.coordinator, n.lateWrites,
-		func() (causal.HLC, error) { return n.backup.Feed.RolledBackAt() }) // n.backup is created later
+	sender := handoff.NewSender(n.view, n.peers, n.coordinator, n.lateWrites)
 	n.hintReplayer = hinted.New(hinted.Options{
 		Store: n.store.HintStore(), Members: n.view, Sender: sender, BatchItems: sender.BatchItems,
 		Budget: n.backgroundBudget, Now: n.opts.Now, Rand: n.jitterRand, Logger: n.log,

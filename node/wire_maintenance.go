@@ -42,6 +42,7 @@ func (n *Node) prepareMaintenance() {
 func (n *Node) openRollbackDetector(startClockBound causal.HLC) (err error) {
 	n.watermarks = watermark.NewTable(watermark.Options{
 		Self: n.id, Store: n.store, Clock: n.clock, Metadata: n.metadataManager, Guard: n.watermarkGuard,
+		OnStale:  func() error { return n.backup.Feed.RecordDiskRollback() }, // n.backup is created later
 		Stopping: n.stoppingCtx,
 		Logger:   n.log,
 	})
@@ -83,8 +84,6 @@ func (n *Node) openAntiEntropy() {
 		Purger: n.tombstonePurger, Handovers: n.rangeStreamer, Streams: n.rangeStreamer, RepairLog: n.lateWrites,
 		Hints: handoff.NewHintCounter(n.view, n.peers, n.store.HintStore(),
 			func() bool { return n.replicas.IsReceiving() }), // n.replicas is created later
-		BeforeRebuildEnds: func() error { return n.backup.Feed.RecordDiskRollback() }, // and so is n.backup
-
 		Budget: n.backgroundBudget, Interval: n.cfg.RepairInterval, RequestTimeout: n.cfg.RequestTimeout,
 		Stopping: n.stoppingCtx, Rand: n.jitterRand, Metrics: n.metrics, Logger: n.log,
 	})

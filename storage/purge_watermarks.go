@@ -115,16 +115,6 @@ func (t *watermarkTable) at(group int, token uint64) Watermarks {
 // All returns all nonempty watermarks, sorted by replication group and partition.
 func (ws *WatermarkStore) All() []Watermarks { return ws.table.Load().list() }
 
-// IsRebuilding reports whether any replica is rebuilding.
-func (ws *WatermarkStore) IsRebuilding() bool {
-	for _, c := range ws.table.Load().byPartition {
-		if c.Rebuilding {
-			return true
-		}
-	}
-	return false
-}
-
 // AllForPartitionBits is like All, but converts the result to a ring of 2^bits partitions.
 func (ws *WatermarkStore) AllForPartitionBits(bits int) []Watermarks {
 	return ws.table.Load().repartition(bits).list()

@@ -94,9 +94,6 @@ type Options struct {
 	RollbackDetector *rollback.Detector // detects a rollback of this node's disk
 	Purger           *gc.Purger         // purges tombstones after a watermark round
 	Budget           *budget.Budget     // limits the rate, concurrency and time of day of repair
-	// BeforeRebuildEnds is called when replicas have synced with all other owners, and are still marked as rebuilding.
-	// After an error, they stay marked until the next pass.
-	BeforeRebuildEnds func() error
 	// Interval is the time between scheduled anti-entropy sessions with a peer, and between the
 	// watermark rounds of a partition. Zero disables both.
 	Interval       time.Duration

@@ -224,9 +224,6 @@ func (b *Rebuilder) finishRebuilds(ctx context.Context, state *RebuildState) {
 		err = b.opts.Store.WatermarkStore().CloseTimestamp(ctx, maxWatermark)
 	}
 	if err == nil {
-		err = b.opts.BeforeRebuildEnds()
-	}
-	if err == nil {
 		err = b.opts.Watermarks.UpdateUnlessRingSplit(ctx, finished, state.PartitionBits,
 			func(part antientropy.GroupPartition, c *storage.Watermarks) {
 				if c.Rebuilding && c.GCThreshold == state.ByPartition[part].GCThreshold() {

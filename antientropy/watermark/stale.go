@@ -43,6 +43,9 @@ func (t *Table) OnStaleReplica(part antientropy.GroupPartition, gcThreshold caus
 	}
 	t.opts.Logger.Error("another owner has purged tombstones that this node may have missed; rebuilding the local replica",
 		"partition", part.Partition, "n", part.Group, "purge_level", gcThreshold)
+	if err := t.opts.OnStale(); err != nil {
+		t.opts.Logger.Error("failed to record a possible disk rollback", "error", err)
+	}
 	err = t.Update(t.opts.Stopping, []antientropy.GroupPartition{part},
 		func(_ antientropy.GroupPartition, c *storage.Watermarks) {
 			if gcThreshold > c.LowWatermark {

@@ -36,6 +36,9 @@ type Options struct {
 	Clock    *causal.Clock
 	Metadata *metadata.Manager // provides the cluster metadata
 	Guard    *Guard            // the lock that serializes watermark updates
+	// OnStale is called before a stale replica is marked as rebuilding. The cause may be a disk rollback that no peer
+	// has detected.
+	OnStale func() error
 	// Stopping is canceled when the node starts to shut down.
 	Stopping context.Context
 	Logger   *slog.Logger

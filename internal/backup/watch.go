@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -30,6 +31,8 @@ type ChangeFeed struct {
 	spoolReadSem chan struct{} // semaphore for reads of the spool
 	blocks       *blockCache
 	erasures     *erase.Ledger
+	// erasuresByRollback maps a bucketRollback to the *archive.Erasures that lostErasures has listed.
+	erasuresByRollback sync.Map
 }
 
 // Watch is the change feed of one bucket for one client. It is not safe for concurrent use.
@@ -72,7 +75,7 @@ type Consumer interface {
 }
 
 // WithoutErased returns what a feed may deliver of an item's state. A Watch's changes were filtered at their
-// source, but the consumer may replace one with the live item, and a source's disk may have been rolled back.
+// source, but the consumer may replace one with the live item, and a source may not yet know of its disk's rollback.
 func (f *ChangeFeed) WithoutErased(ctx context.Context, item causal.ItemKey, s causal.State) (causal.State, error) {
 	return f.erasures.FilterState(ctx, item, s)
 }

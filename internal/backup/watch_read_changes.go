@@ -8,6 +8,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/erase"
 	"github.com/starling-db/starling/internal/backup/spool"
 	"github.com/starling-db/starling/internal/base/workers"
 	"github.com/starling-db/starling/internal/peerpb"
@@ -54,7 +55,7 @@ func (f *ChangeFeed) ReadChanges(ctx context.Context, req *peerpb.ReadChanges) (
 		if !f.opts.Status.HasStartedServing() { // this node has not yet checked for a disk rollback
 			return nil, rpcerr.NotReady("node %s is starting", f.opts.Config.NodeName)
 		}
-		rolledBackAt, err := f.RolledBackAt()
+		rolledBackAt, err := f.rolledBackAt()
 		if err != nil {
 			return nil, err
 		}
@@ -65,22 +66,30 @@ func (f *ChangeFeed) ReadChanges(ctx context.Context, req *peerpb.ReadChanges) (
 	if len(files) == 0 {
 		return r.reply, nil
 	}
-	later, err := f.filesAfterRollback(files)
-	if err != nil {
-		return nil, err
-	}
-	r.reply.Missing = !complete || len(later) < len(files)
 	release, err := workers.Acquire(ctx, f.spoolReadSem)
 	if err != nil {
 		return nil, err
 	}
-	defer release()
-	if err := r.read(ctx, later, next); err != nil {
+	err = r.read(ctx, files, next)
+	release()
+	if err != nil {
 		return r.reply, err
 	}
 	// The node that serves the feed may have joined after an erasure, and so lack its record.
-	r.reply.Items, err = f.erasures.FilterChanges(ctx, req.GetBucketId(), r.reply.Items)
+	r.reply.Items, err = f.changesWithoutErased(ctx, req.GetBucketId(), r.reply.Items)
 	return r.reply, err
+}
+
+// changesWithoutErased returns what a feed may deliver of the entries in this node's spool. It reuses the slice.
+func (f *ChangeFeed) changesWithoutErased(ctx context.Context, bucket uint64, items []*peerpb.RangeItem) ([]*peerpb.RangeItem, error) {
+	lost, err := f.lostErasures(ctx, bucket, items)
+	if err == nil {
+		items, err = erase.FilterChanges(lost, bucket, items)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return f.erasures.FilterChanges(ctx, bucket, items)
 }
 
 // spoolReader builds one ReadChanges reply.

@@ -23,19 +23,15 @@ import (
 
 // Sender delivers hints to their targets or, if the ring has changed, to the current owners.
 type Sender struct {
-	view         *cluster.View
-	peers        *peers.Peers
-	coordinator  *coordinator.Coordinator
-	lateWrites   *LateWriteLog
-	rolledBackAt func() (causal.HLC, error)
+	view        *cluster.View
+	peers       *peers.Peers
+	coordinator *coordinator.Coordinator
+	lateWrites  *LateWriteLog
 }
 
-// NewSender returns a Sender. rolledBackAt returns a time that follows the node's last disk rollback, or 0.
-func NewSender(
-	view *cluster.View, p *peers.Peers, c *coordinator.Coordinator, lateWrites *LateWriteLog,
-	rolledBackAt func() (causal.HLC, error),
-) *Sender {
-	return &Sender{view: view, peers: p, coordinator: c, lateWrites: lateWrites, rolledBackAt: rolledBackAt}
+// NewSender returns a Sender.
+func NewSender(view *cluster.View, p *peers.Peers, c *coordinator.Coordinator, lateWrites *LateWriteLog) *Sender {
+	return &Sender{view: view, peers: p, coordinator: c, lateWrites: lateWrites}
 }
 
 // IsLocalOwner reports whether this node is an owner of k. During a rebalance, owners in both the
@@ -53,22 +49,13 @@ func (s *Sender) IsLocalOwner(k storage.Key) bool {
 
 // Send delivers a batch of hints concurrently and returns one result for each.
 func (s *Sender) Send(ctx context.Context, target ring.NodeID, batch []hinted.Handoff) []error {
-	rolledBackAt, err := s.rolledBackAt()
-	if err != nil {
-		return slices.Repeat([]error{fmt.Errorf("reading the time of the last disk rollback: %w", err)}, len(batch))
-	}
-	// A disk rollback can bring back the hint of a value that has since been erased, so this node must not log it for
-	// change feeds. The hint goes to the owners as a repair instead, which they log only if they lacked the write.
-	precedesRollback := func(h hinted.Handoff) bool { return h.Hint.CreatedAt < rolledBackAt }
 	errs := make([]error, len(batch))
 	send := func(i int) {
-		if h := batch[i]; precedesRollback(h) {
-			errs[i] = s.WriteToOwners(ctx, h.Hint.Key, h.State)
-		} else if errs[i] = s.send(ctx, target, h); errs[i] == nil {
-			s.lateWrites.logHandoff(ctx, target, h, s.OwnersChanged(h.Hint))
+		if errs[i] = s.send(ctx, target, batch[i]); errs[i] == nil {
+			s.lateWrites.logHandoff(ctx, target, batch[i], s.OwnersChanged(batch[i].Hint))
 		}
 	}
-	if slices.ContainsFunc(batch, func(h hinted.Handoff) bool { return precedesRollback(h) || s.OwnersChanged(h.Hint) }) {
+	if slices.ContainsFunc(batch, func(h hinted.Handoff) bool { return s.OwnersChanged(h.Hint) }) {
 		// Writes to the current owners compete with client requests, so fewer run at once.
 		workers.ParallelFor(len(batch), send)
 		return errs

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -189,12 +190,19 @@ func TestErasureSurvivesAWriteDuringARebuild(t *testing.T) {
 		c.startAndWaitReady(rolledBack)
 		time.Sleep(15 * time.Second)
 
+		beforePut := c.nextSecond()
 		c.put(rolledBack, &pb.PutRequest{
 			Bucket: "people", Key: key(erasedUser, ""), Value: []byte("later"),
 			Options: &pb.WriteOptions{W: consistencyReplicas(1)},
 		})
 		c.times = append(c.times, c.nextSecond())
 		c.waitArchived(rolledBack)
+		c.archive.SetFailureHook(func(string, string) error { return errors.New("out of order") })
+		feed := past.Search{Client: c.db, Bucket: "people", From: beforePut, Times: c.times}.Run(t.Context(), past.Feed)[0]
+		if len(feed.Values) > 0 || feed.Err == nil {
+			t.Errorf("without the records, the feed returns %q and the error %v, want only an error", feed.Values, feed.Err)
+		}
+		c.archive.SetFailureHook(nil)
 		c.search("people", false, past.Feed)
 
 		c.startAndWaitReady(other)
@@ -203,12 +211,15 @@ func TestErasureSurvivesAWriteDuringARebuild(t *testing.T) {
 		c.search("people", false)
 		c.checkValues(rolledBack, "people", key(erasedUser, ""), "later", "†")
 
-		// Feeds read the node's later changes from its spool again.
+		// A sibling from before the rollback needs no second listing of the records, and a new item needs none at all.
+		c.create("others", client.ConflictSiblings)
 		c.from = c.nextSecond()
-		c.put(rolledBack, &pb.PutRequest{Bucket: "people", Key: key(erasedUser, "a"), Value: []byte(keptMark)})
+		c.put(rolledBack, &pb.PutRequest{Bucket: "people", Key: key(keptUser, ""), Value: []byte("later")})
+		c.set("others", keptUser, "", keptMark)
 		c.mark()
 		c.archive.SetFailureHook(func(string, string) error { return errors.New("out of order") })
 		c.search("people", false, past.Feed)
+		c.search("others", false, past.Feed)
 		c.archive.SetFailureHook(nil)
 	})
 }
@@ -245,43 +256,76 @@ func TestErasureOutwaitsAnUnknownDelete(t *testing.T) {
 	})
 }
 
+// rolledBackHint is a cluster in which a disk rollback has brought back the hint of an erased value.
+type rolledBackHint struct {
+	*erasureCluster
+	owners        []int // the first one is the hint's target
+	holder, other int   // the fallbacks
+}
+
+// newRolledBackHint returns when the holder has rebuilt its replicas. Its handoff takes some more minutes.
+func newRolledBackHint(t *testing.T) *rolledBackHint {
+	c := startOnArchive(t, newErasureArchive(t), testcluster.Options{Nodes: 5, Configure: withSlowHints})
+	c.enableBackups()
+	c.create("people", client.ConflictSiblings)
+	owners, fallbacks := c.Owners("people", []byte(erasedUser))
+	target, holder := owners[0], fallbacks[0]
+	c.db = client.Through(c.Conn(holder))
+	c.crashAndDetect(target)
+	for i := range 3 { // the handoff of each takes a minute
+		c.set("people", erasedUser, numberedName("backlog", i), strings.Repeat("7", 1000<<10))
+	}
+	c.from = c.nextSecond()
+	c.setBoth("people")
+	time.Sleep(time.Minute)
+	c.Stop(holder)
+	rollBackDisk := c.SnapshotDisk(holder)
+	c.startAndWaitReady(holder)
+	c.startAndWaitReady(target)
+	c.finish(c.startErasure("people"))
+
+	c.Stop(holder)
+	rollBackDisk()
+	c.startAndWaitReady(holder)
+	time.Sleep(30 * time.Second) // for the rebuild
+	store := c.Node(holder).Store()
+	isRebuilding := slices.ContainsFunc(store.WatermarkStore().All(), func(w storage.Watermarks) bool { return w.Rebuilding })
+	if isRebuilding || !store.HintStore().HasHints(storage.NodeID(c.ID(target))) {
+		t.Fatal("the hints must outlast the rebuild")
+	}
+	return &rolledBackHint{erasureCluster: c, owners: owners, holder: holder, other: fallbacks[1]}
+}
+
 // TestErasureSurvivesARolledBackHint lets a node with a rolled-back disk deliver the hint of an erased value a second
 // time, after its rebuild. A member is silent, so the write looks like one that a feed's scan may have missed.
 func TestErasureSurvivesARolledBackHint(t *testing.T) {
 	testcluster.Test(t, func(t *testing.T) {
-		c := startOnArchive(t, newErasureArchive(t), testcluster.Options{Nodes: 5, Configure: withSlowHints})
-		c.enableBackups()
-		c.create("people", client.ConflictSiblings)
-		owners, fallbacks := c.Owners("people", []byte(erasedUser))
-		target, holder, silent := owners[0], fallbacks[0], fallbacks[1]
-		c.db = client.Through(c.Conn(holder))
-		c.crashAndDetect(target)
-		for i := range 3 { // the handoff of each takes a minute
-			c.set("people", erasedUser, numberedName("backlog", i), strings.Repeat("7", 1000<<10))
-		}
-		c.from = c.nextSecond()
-		c.setBoth("people")
-		time.Sleep(time.Minute)
-		c.Stop(holder)
-		rollBackDisk := c.SnapshotDisk(holder)
-		c.startAndWaitReady(holder)
-		c.startAndWaitReady(target)
-		c.finish(c.startErasure("people"))
-
-		c.Stop(holder)
-		rollBackDisk()
-		c.startAndWaitReady(holder)
-		time.Sleep(30 * time.Second) // for the rebuild
-		store := c.Node(holder).Store()
-		if store.WatermarkStore().IsRebuilding() || !store.HintStore().HasHints(storage.NodeID(c.ID(target))) {
-			t.Fatal("the hints must outlast the rebuild")
-		}
-		c.crashAndDetect(silent)
+		c := newRolledBackHint(t)
+		c.crashAndDetect(c.other)
 		time.Sleep(5 * time.Minute)
-		c.startAndWaitReady(silent)
+		c.startAndWaitReady(c.other)
 		c.awaitHandoff()
 		c.mark()
 		c.search("people", false, past.Feed)
+	})
+}
+
+// TestErasureSurvivesAWriteBesideARolledBackHint lets that node store a new write of the item as a fallback. No owner
+// can supply the tombstone, so the erased value becomes the write's sibling.
+func TestErasureSurvivesAWriteBesideARolledBackHint(t *testing.T) {
+	testcluster.Test(t, func(t *testing.T) {
+		c := newRolledBackHint(t)
+		for _, owner := range c.owners {
+			c.crashAndDetect(owner)
+		}
+		c.put(c.holder, &pb.PutRequest{Bucket: "people", Key: key(erasedUser, ""), Value: []byte("later")})
+		for _, owner := range c.owners {
+			c.startAndWaitReady(owner)
+		}
+		time.Sleep(5 * time.Minute)
+		c.awaitHandoff()
+		c.mark()
+		c.search("people", false)
 	})
 }
 

@@ -212,6 +212,9 @@ func TestStaleCopyIsRebuilt(t *testing.T) {
 		}
 	}
 	c.Eventually("everything is rebuilt", func() bool { return c.metricValue(1, "rebuilding_partitions") == 0 })
+	if at, err := c.Node(1).Store().Meta("node/archive-rollback"); len(at) == 0 {
+		t.Errorf("change feeds would trust the node's erasure records, because it has recorded no rollback (%v)", err)
+	}
 	c.crashAndWaitDead(1)
 	for p, marks := range c.storedWatermarks(1) {
 		if marks.Rebuilding || marks.LowWatermark < 2 {

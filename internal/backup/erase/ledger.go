@@ -166,8 +166,16 @@ func (l *Ledger) FilterState(ctx context.Context, item causal.ItemKey, s causal.
 // FilterChanges returns what a change feed may deliver of a bucket's log entries. It reuses the slice.
 func (l *Ledger) FilterChanges(ctx context.Context, bucket uint64, items []*peerpb.RangeItem) ([]*peerpb.RangeItem, error) {
 	erasures, err := l.recordsOf(ctx, bucket)
+	if err != nil {
+		return nil, err
+	}
+	return FilterChanges(erasures, bucket, items)
+}
+
+// FilterChanges is like Ledger.FilterChanges, but applies the given records, which may be nil.
+func FilterChanges(erasures *archive.Erasures, bucket uint64, items []*peerpb.RangeItem) ([]*peerpb.RangeItem, error) {
 	if erasures == nil {
-		return items, err
+		return items, nil
 	}
 	kept := items[:0]
 	for _, item := range items {

@@ -23,7 +23,7 @@ func ForEachChange(
 	if len(names) == 0 {
 		return nil
 	}
-	erasures, err := Bucket{ID: bucket}.listErasures(ctx, s, k)
+	erasures, err := Bucket{ID: bucket}.ListErasures(ctx, s, k)
 	if err != nil {
 		return err
 	}

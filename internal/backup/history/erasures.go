@@ -15,8 +15,8 @@ import (
 // bucket's erasure records when they begin to read, and fail if they cannot. A reader therefore honors every
 // erasure that was recorded before it began, however old its plan is.
 
-// listErasures returns the records that can apply to the bucket's selected items, or nil if there are none.
-func (b Bucket) listErasures(ctx context.Context, s *store.Store, k archive.Key) (*archive.Erasures, error) {
+// ListErasures returns the records that can apply to the bucket's selected items, or nil if there are none.
+func (b Bucket) ListErasures(ctx context.Context, s *store.Store, k archive.Key) (*archive.Erasures, error) {
 	type listing struct{ prefix, after string }
 	folder := archive.ErasureFolder(b.ID)
 	listings := []listing{{prefix: folder}}

@@ -75,7 +75,7 @@ func (b Bucket) decodeObjects(ctx context.Context, h *History, reads []*objectRe
 	if len(reads) == 0 {
 		return nil
 	}
-	if b.erasures, err = b.listErasures(ctx, h.store, h.key); err != nil {
+	if b.erasures, err = b.ListErasures(ctx, h.store, h.key); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
