@@ -23,7 +23,7 @@ case $* in
 'env GOVERSION') echo go1.99.0 ;;
 'env GOROOT') echo "download $GOTOOLCHAIN" >>"$LOG" && dirname "$0" ;;
 'run ./test/long/list changed base') printf '%s Changed\n' ./node ./ring ;;
-'list -test'*) printf '%s\n' '9 m/big.test a ' '2 m/small.test a ' '1 m/small a ' '5 m/cluster.test m/starling/node a ' ;;
+'list -test'*) printf '%s\n' '9 m/big.test a ' '2 m/small.test a ' '1 m/small a ' '3 m/starling/test/tool.test a ' '5 m/cluster.test m/starling/node a ' ;;
 'run ./test/long/list ci') printf '%s\n' './node CI' './test/proctest CI' './test/compat CI' './test/clients CI' './test/sim CI' ;;
 'run ./test/long/list rest') printf '%s Rest\n' ./node ./node/kv ./cmd/c ./test/proctest ./test/chaos ./test/sim ./test/sim/planted ./new ;;
 'run ./test/long/list fuzz'*) echo "./ring Fuzz$4" ;;

@@ -11,9 +11,9 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-func TestDefaultTierOmitsPackagesThatLinkANode(t *testing.T) {
+func TestDefaultTierOmitsNodesAndTestTools(t *testing.T) {
 	commands, _, err := runScript(t, "no command", "scripts/test")
-	if want := "-short m/small m/big ./cmd/starling ./test/lint -skip ^(Test"; err != nil || !strings.Contains(strings.Join(commands, "\n"), want) {
+	if want := "-short m/small m/big ./cmd/starling -skip ^(Test"; err != nil || !strings.Contains(strings.Join(commands, "\n"), want) {
 		t.Errorf("got %q, %v; want a run of %q", commands, err, want)
 	}
 	if _, _, err := runScript(t, "-short", "scripts/test"); err == nil {
